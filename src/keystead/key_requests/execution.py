@@ -9,6 +9,7 @@ import msgspec
 from msgspec import structs
 
 from keystead import errors
+from keystead.core.backoff import Backoff
 from keystead.core.keys.record import KeyTransaction
 from keystead.core.keys.repository import KeyWriter
 from keystead.core.operations.access.aliases import build_alias_exists_error
@@ -33,8 +34,10 @@ from keystead.transport.replies import ensure_task
 
 MAX_WRITE_ATTEMPTS: Final = 8
 """Attempts to make a change that keeps conflicting with concurrent changes to the same key."""
-NOT_READY_RETRY_DELAYS_SECONDS: Final = (0.05, 0.1, 0.2, *(0.4,) * 49)
-"""Delays between retries while a module prepares something, such as an RSA key.
+_NOT_READY_INITIAL_DELAY_SECONDS: Final = 0.05
+_NOT_READY_MAX_DELAY_SECONDS: Final = 0.4
+_MAX_NOT_READY_RETRIES: Final = 52
+"""Retries while a module prepares something, such as an RSA key.
 
 After 20 seconds in total, the request is throttled. The proof of its authentication stays valid for longer than that.
 """
@@ -210,8 +213,9 @@ class RequestExecutor:
             raise build_throttling_error()
         self._waiting[account] += 1
         try:
-            for delay in NOT_READY_RETRY_DELAYS_SECONDS:
-                await asyncio.sleep(delay)
+            backoff = Backoff(_NOT_READY_INITIAL_DELAY_SECONDS, _NOT_READY_MAX_DELAY_SECONDS)
+            for _ in range(_MAX_NOT_READY_RETRIES):
+                await asyncio.sleep(backoff.next_delay())
                 located = await self._records.locate(admitted)
                 outcome = await self._modules.submit(
                     _build_item_for_remaining_entries(located, done), admitted.authenticated.voucher
