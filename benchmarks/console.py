@@ -17,8 +17,8 @@ from benchmarks.processor import ProcessorTime
 from benchmarks.report import Figure, Options
 from benchmarks.service import run_temporary_keystead
 from keystead.core.audit.event_counts import Counted
-from keystead.core.protocols.event_counts import SLOT_MS
-from keystead.persistence.event_counters import change_counters
+from keystead.core.protocols.event_counts import TIME_SLOT_DURATION_MS
+from keystead.persistence.event_counters import update_counters
 from tests.acceptance.browser import run_chromium, run_console, wait_until_idle
 from tests.acceptance.console_data import add_day_of_events, format_session_name, generate_requests
 from tests.acceptance.service import Service
@@ -70,13 +70,15 @@ def _fill_index(service: Service, key_arns: Sequence[str]) -> list[Figure]:
         for module in modules:
             requests = generate_requests(dice, key_arns, (_EVENTS - _INDEXED_EVENTS) // len(modules))
             changes = Counter(
-                Counted(moment // SLOT_MS, arn, role, operation, has_error, format_session_name(role, session))
+                Counted(
+                    moment // TIME_SLOT_DURATION_MS, arn, role, operation, has_error, format_session_name(role, session)
+                )
                 for moment, key_arn, role, session, operation, has_error in requests
                 for arn in ("", key_arn)
             )
             (account,) = database.execute(_SELECT_ACCOUNT, (module,)).fetchone()
             with database:
-                change_counters(database, account, changes)
+                update_counters(database, account, changes)
         database.execute("PRAGMA wal_checkpoint")
         sizes = dict(database.execute("SELECT name, pgsize FROM dbstat WHERE aggregate = TRUE"))
         (counters,) = database.execute("SELECT count(*) FROM counters").fetchone()

@@ -126,7 +126,7 @@ def main(role: str, *arguments: str) -> None:
         _return_bytes(arguments[0], None)
     else:
         log = HostLog(Path(arguments[1]))
-        log.begin(1, b"")
+        log.start_file(1, b"")
         _return_bytes(arguments[0], log)
 
 

@@ -16,7 +16,7 @@ import uvloop
 from benchmarks.report import Figure, Options
 from keystead.core.keys.record import KeyRecord
 from keystead.core.protocols.module_session.connection import ModuleSideConnection
-from keystead.core.protocols.module_session.frame import ConnectionAddress, create_operator_endpoint
+from keystead.core.protocols.module_session.frame import ConnectionIdentity, create_operator_endpoint
 from keystead.core.protocols.module_session.handshake import Session, create_hello
 from keystead.core.protocols.module_session.messages import Attach, Greeting, Negotiate
 from keystead.core.protocols.module_session.work import EncodedWorkItem, WorkItem, WorkItemResult
@@ -128,7 +128,7 @@ def _measure_session_costs() -> list[Figure]:
     session, *_ = [_negotiate_session(domain, module, greeting) for _ in range(NEGOTIATIONS)]
     negotiated = time.process_time()
     connection = ModuleSideConnection(greeting)
-    route = ConnectionAddress.from_greeting(greeting, bytes(16))
+    route = ConnectionIdentity.from_greeting(greeting, bytes(16))
     sender = create_operator_endpoint(session.key.view, route).sender
     attach = Attach(session.operator, session.operator_key_token, bytes(16))
     owner, key = module.opened(session.operator_key_token)

@@ -22,7 +22,7 @@ from benchmarks.path import make_encrypt_bodies
 from benchmarks.report import Figure, Options
 from benchmarks.service import create_key, make_root_signer, run_temporary_keystead
 from benchmarks.signed import Signer
-from keystead.admin.iam.principals import lock_credentials
+from keystead.admin.iam.principals import lock_identity_store
 from keystead.core.identities.operations.users_and_roles import USER
 from keystead.core.identities.principals import Identity, LongTermKey
 from keystead.core.identities.request_quotas import DEFAULT_RATES, IAM_CHANGES_QUOTA
@@ -76,7 +76,7 @@ def _measure_with_quota(options: Options, label: str, rate: float, goal: str = "
 
 def _fill_account(service: Service) -> None:
     """Give the account one user less than it may have, each with an access key and a policy."""
-    with lock_credentials(service.data, "put") as credentials:
+    with lock_identity_store(service.data, "put") as credentials:
         account, users = credentials.identities[0].account, []
         for number in range(USER.max_per_account - 1):
             resources = [

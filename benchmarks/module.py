@@ -11,7 +11,7 @@ import time
 from collections.abc import Callable
 
 from benchmarks.report import Figure, Options
-from keystead.core.protocols.module_session.work import encode_work, pack_requests_into_frame
+from keystead.core.protocols.module_session.work import encode_request_frame, pack_requests_into_frame
 from keystead.primitives.randomness import SystemRandomness
 from tests.simulators.modules import FrontEnd, ModuleDomain
 
@@ -47,7 +47,7 @@ def build_frames(front_end: FrontEnd, action: str, size: int, count: int) -> lis
             for key in chosen
         ]
         work = pack_requests_into_frame([(item, front_end.voucher.operator_key_token) for item in items])
-        sealed.append(front_end.peer.connection.seal(encode_work(work)))
+        sealed.append(front_end.peer.connection.seal(encode_request_frame(work)))
     return sealed
 
 

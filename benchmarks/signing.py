@@ -14,7 +14,7 @@ from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
 
 from benchmarks.module import Sink
 from benchmarks.report import Figure, Options
-from keystead.core.protocols.module_session.work import encode_work, pack_requests_into_frame
+from keystead.core.protocols.module_session.work import encode_request_frame, pack_requests_into_frame
 from keystead.identifiers import KeyId
 from keystead.primitives.customer_algorithms import get_signing_arguments as parameters
 from tests.simulators.modules import FrontEnd, ModuleDomain
@@ -58,7 +58,7 @@ def time_module_signing(spec: str, algorithm: str) -> float:
     frames = iter(
         [
             front_end.peer.connection.seal(
-                encode_work(
+                encode_request_frame(
                     pack_requests_into_frame(
                         [
                             (front_end.item("Sign", body, front_end.records[made]), voucher)

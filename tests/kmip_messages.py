@@ -3,7 +3,7 @@
 from typing import NamedTuple
 
 from keystead.core.kmip import ttlv
-from keystead.core.kmip.attributes import RULES, Attribute, build_name
+from keystead.core.kmip.attributes import RULE_BY_ATTRIBUTE_NAME, Attribute, build_name_attribute
 from keystead.core.kmip.constants import Algorithm, KeyFormat, ObjectType, Operation, Tag
 from keystead.core.kmip.key_blocks import KeyBlock
 from keystead.core.kmip.messages import V1_4, Version
@@ -24,9 +24,9 @@ class Result(NamedTuple):
 
 def attribute(name, value, index=0):
     """Return an Attribute structure. A custom attribute's value is text."""
-    if name not in RULES:
+    if name not in RULE_BY_ATTRIBUTE_NAME:
         return Attribute(name, ttlv.text(Tag.ATTRIBUTE_VALUE, value), index).to_item()
-    standard = build_name(value) if name == "Name" else Attribute.of(name, value)
+    standard = build_name_attribute(value) if name == "Name" else Attribute.of(name, value)
     return Attribute(name, standard.value, index).to_item()
 
 

@@ -139,7 +139,7 @@ _TOKEN_MISTAKES = {
         _TRUST, " and not _find_missing_restriction(statement, (issuer,))", "", _WEB
     ),
     "a wildcard proves membership": Mistake(
-        _TRUST, "all(values) and all(map(_is_exact, values))", "all(values)", _MEMBERSHIP
+        _TRUST, "all(values) and all(map(_is_literal_value, values))", "all(values)", _MEMBERSHIP
     ),
     "any claim of a shared issuer proves membership": without(
         "core/identities/issuers.py", "tenant_claims and claim not in tenant_claims", _MEMBERSHIP
@@ -233,19 +233,19 @@ _COUNTING = "unit/services/event_reader/test_counting.py"
 _EVENT_MISTAKES = {
     "a reader takes any permit": Mistake(
         "services/event_reader/server.py",
-        "verify_module_message(PERMIT_CODEC, permit, members, now)",
-        "PERMIT_CODEC.decode(permit)",
+        "verify_module_message(LOOKUP_AUTHORIZATION_CODEC, permit, members, now)",
+        "LOOKUP_AUTHORIZATION_CODEC.decode(permit)",
         _CAPTURED,
     ),
     "a reader counts with any permit": Mistake(
         "services/event_reader/server.py",
-        "verify_module_message(COUNT_PERMIT_CODEC, permit, members, now)",
-        "COUNT_PERMIT_CODEC.decode(permit)",
+        "verify_module_message(COUNT_AUTHORIZATION_CODEC, permit, members, now)",
+        "COUNT_AUTHORIZATION_CODEC.decode(permit)",
         _COUNTING,
     ),
     "a reader may leave events out": without(_PAGES, "digest != expected_end.digest", _CAPTURED),
     "a reader may state where a trail ends": Mistake(
-        _PAGES, "STATEMENT_CODEC.verify(ed25519, encoded)", "pass", _CAPTURED
+        _PAGES, "SIGNED_CHAIN_HEAD_CODEC.verify(ed25519, encoded)", "pass", _CAPTURED
     ),
     "a reader may show another account": without(
         _PAGES, "records.account != query.account", "vectors/test_event_lookup.py"
@@ -259,10 +259,10 @@ _KMIP_OBJECTS = "unit/services/kmip/test_object_store.py"
 _KMIP_MISTAKES = {
     "the KMIP service reaches any key": without(_OPERATION, "operation.needs_own_kmip_object", _KMIP_OBJECTS),
     "a certificate is as good as a signature": Mistake(
-        "services/security_module/requests/stages.py", "require_matching_service(claims)", "pass", _KMIP_OBJECTS
+        "services/security_module/requests/stages.py", "check_authentication_method(claims)", "pass", _KMIP_OBJECTS
     ),
     "the index decides whose an object is": Mistake(
-        "core/operations/kmip.py", "is_callers_object(key.metadata, context.claims) and ", "", _KMIP_OBJECTS
+        "core/operations/kmip.py", "is_kmip_object_of_caller(key.metadata, context.claims)", "True", _KMIP_OBJECTS
     ),
     "a front end may name certificates": Mistake(
         "services/authentication/server.py",

@@ -25,7 +25,7 @@ def build_fixture() -> list[str]:
     domain.clock.time += 1000
     restarted = FrontEnd(domain)
     restarted.answer("DescribeKey", {"KeyId": key}, front_end.records[key])
-    host.module.sign_trail()
+    host.module.sign_audit_trail()
     stranger = "arn:aws:iam::111122223333:user/stranger"
     restarted.single("DescribeKey", json.dumps({"KeyId": key}).encode(), front_end.records[key], principal=stranger)
     return [host.log.read(part).hex() for part in (1, 2)]

@@ -30,7 +30,9 @@ def build_fixture() -> dict[str, object]:
     successor = parties.verify_successor(first)
     promises = {
         name: promise.CODEC.encode(
-            promise.sign_promise(parties.state.domain, origin, successor.hash, module(name).id, module(name).signing)
+            promise.sign_install_promise(
+                parties.state.domain, origin, successor.hash, module(name).id, module(name).signing
+            )
         ).hex()
         for name in _MODULES
     }

@@ -11,7 +11,7 @@ from keystead.core.domain import holders
 from keystead.core.domain import installation as coordination
 from keystead.core.domain import state as domain_state
 from keystead.core.domain.installation import InstallationStage
-from keystead.core.domain.state import HolderStatus
+from keystead.core.domain.state import SealingKeyStatus
 from keystead.core.domain_key_rotation import rotation as stages
 from keystead.core.domain_key_rotation.rotation import RotationStage
 from keystead.core.key_stores import store
@@ -73,8 +73,8 @@ def render_page() -> str:
         _SHREDDING,
         _render_diagram("NONE", shredding.TRANSITIONS, {"SHRED_COMPLETE"}),
         _HOLDERS,
-        _render_diagram(HolderStatus.HOLDS, holders.TRANSITIONS, {HolderStatus.DESTROYED}),
-        _render_table(HolderStatus, domain_state),
+        _render_diagram(SealingKeyStatus.HOLDS, holders.SEALING_KEY_TRANSITIONS, {SealingKeyStatus.DESTROYED}),
+        _render_table(SealingKeyStatus, domain_state),
         _KEY_STORES,
         _render_diagram("DISCONNECTED", store.TRANSITIONS, ()),
     ]

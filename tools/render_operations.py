@@ -26,12 +26,12 @@ from keystead.core.operations.table import OPERATIONS, REQUEST_QUOTAS
 from keystead.core.policy.document import MAX_POLICY_BYTES
 from keystead.core.protocols.aws_json.model import Shape
 from keystead.core.protocols.aws_json.shapes import Tag
-from keystead.core.protocols.aws_query.decoding import IAM, STS
+from keystead.core.protocols.aws_query.decoding import IAM_SERVICE_NAME, STS_SERVICE_NAME
 from keystead.core.tokens.ciphertext_blob import CiphertextBlob
 from keystead.errors import ServiceError
 from keystead.identifiers import AccountId, KeyId, Region
 from keystead.primitives.sealing import NONCE_BYTES, OVERHEAD_BYTES
-from keystead.transport.modules.module_pool import ITEM_TIMEOUT_SECONDS
+from keystead.transport.modules.module_pool import WORK_ITEM_TIMEOUT_SECONDS
 
 REFERENCE: Final = Path(__file__).parents[1] / "docs" / "reference"
 ACCOUNT: Final = AccountId("111122223333")
@@ -171,11 +171,12 @@ configuration of the authentication service.
 
 - An account's root user is counted separately from its users and roles, so it can still revoke one that exhausts a
   quota. `keystead principal` has no quotas.
-- Every {identity_quotas.RESPONSE_BYTES_PER_REQUEST:,} bytes of a response count as one additional request. A page of
+- Every {identity_quotas.RESPONSE_BYTES_PER_QUOTA_UNIT:,} bytes of a response count as one additional request. A page of
   users, roles or policies ends once it reaches {MAX_PAGE_BYTES // 1024} KiB, regardless of `MaxItems`.
 - Each IAM change rewrites the whole identity store. It counts as one additional request for every
-  {identity_quotas.STORE_BYTES_PER_CHANGE // 1024} KiB of the users, roles and policies of all accounts. By default, a
-  store of 4 MiB therefore allows each account a burst of 10 changes, and then about one change per second.
+  {identity_quotas.STORE_BYTES_PER_QUOTA_UNIT // 1024} KiB of the users, roles and policies of all accounts.
+  By default, a store of 4 MiB therefore allows each account a burst of 10 changes, and then about one change
+  per second.
 - AssumeRoleWithWebIdentity counts against the role's account, and only if the role's trust policy accepts the token.
 
 """
@@ -227,8 +228,9 @@ def render_pages() -> dict[str, str]:
     """Return the text of each page by file name."""
     return {
         "key-states.md": STATES_INTRODUCTION + _render_states(),
-        "operations.md": OPERATIONS_INTRODUCTION.format(deadline=ITEM_TIMEOUT_SECONDS) + _render_operations(),
-        "sts-and-iam.md": STS_AND_IAM_INTRODUCTION + "".join(map(_render_identity_operations, (STS, IAM))),
+        "operations.md": OPERATIONS_INTRODUCTION.format(deadline=WORK_ITEM_TIMEOUT_SECONDS) + _render_operations(),
+        "sts-and-iam.md": STS_AND_IAM_INTRODUCTION
+        + "".join(map(_render_identity_operations, (STS_SERVICE_NAME, IAM_SERVICE_NAME))),
         "request-quotas.md": QUOTAS_INTRODUCTION
         + _render_quotas()
         + IDENTITY_QUOTAS_INTRODUCTION

@@ -23,7 +23,7 @@ from keystead.core.operations.table import OPERATIONS
 from keystead.core.protocols.aws_json.extension import OPERATIONS as MODEL
 from keystead.core.protocols.aws_json.rendering import COMMON_ERROR_STATUSES
 from keystead.core.protocols.aws_json.shapes import ERRORS
-from keystead.errors import REFUSALS_BY_NUMBER, Refusal
+from keystead.errors import REFUSAL_CLASSES_BY_WIRE_CODE, Refusal
 from keystead.host.config import schema
 from keystead.host.terminal import EXIT_STATUS_DESCRIPTIONS, ExitStatus
 from keystead.transport.http.parsing import REJECTION_RESPONSES as HTTP_REFUSALS
@@ -119,11 +119,11 @@ Everything else fails with `NotImplemented`, and is never silently ignored:
 | Disk space with the object store of `keystead up` | the space of deleted objects is reclaimed within 15 minutes, once they make up a third of a volume file. With less than 1 % of the disk free, the store accepts no more objects and reclaims only the space of deleted buckets: empty and delete a bucket, or free space elsewhere |
 | Default encryption | GetBucketEncryption returns the rule that was set, or else `aws:kms` with `alias/aws/s3`. Objects always report `aws:kms`, because clients would otherwise compare the ETag with an MD5. `BucketKeyEnabled` and `BlockedEncryptionTypes` have no effect |
 | Public access block | a new bucket has none, and accounts have none. Anonymous requests are always rejected, so it concerns only [policies that admit every account](../how-to/store-objects.md#block-public-policies) |
-| CORS | a web page can read only the responses that the bucket's CORS rules allow; without rules, none |
+| CORS | a web page can read only the responses that the bucket's CORS rules allow. If the bucket has no rules, a page can read no response |
 | Records of changed objects and of uploads | deleted with their object, upload or bucket. After an overwrite or a lifecycle rule, a daily sweep deletes them, usually within two days |
 | A damaged record of a changed object | `InvalidObjectState`, until it is restored or the object is replaced |
 | Changes of tags and metadata | the first change in a bucket takes a second |
-| Copying an object onto itself | changes its metadata and keeps its modification time, if it is the version `null` and versioning is not enabled |
+| Copying an object onto itself | if versioning is not enabled and the object's version ID is `null`, the copy only changes its metadata and keeps its modification time |
 | Slow clients | while 512 uploads and downloads are running, a client below 256 KiB per second may be disconnected to admit a new one |
 """  # noqa: E501 - rows of tables
 _RELOADED_FILES: Final = """
@@ -222,7 +222,8 @@ def render_errors_page() -> str:
         + _render_table(("Error", "HTTP status", "Message"), map(_format_http_rejection, HTTP_REFUSALS.values()))
         + _PEERS
         + _render_table(
-            ("Number", "Refusal", "Meaning"), (_format_refusal(number) for number in sorted(REFUSALS_BY_NUMBER))
+            ("Number", "Refusal", "Meaning"),
+            (_format_refusal(number) for number in sorted(REFUSAL_CLASSES_BY_WIRE_CODE)),
         )
         + _GENERATED_NOTICE
     )
@@ -331,7 +332,7 @@ def _format_http_rejection(response: bytes) -> tuple[str, str, str]:
 
 
 def _format_refusal(number: int) -> tuple[str, str, str]:
-    kind: type[Refusal] = REFUSALS_BY_NUMBER[number]
+    kind: type[Refusal] = REFUSAL_CLASSES_BY_WIRE_CODE[number]
     return str(number), f"`{kind.__name__}`", (inspect.getdoc(kind) or "").splitlines()[0]
 
 

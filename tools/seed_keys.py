@@ -14,7 +14,7 @@ from contextlib import closing
 from typing import Final
 
 from keystead.persistence import postgresql
-from keystead.persistence.engine import is_url
+from keystead.persistence.engine import is_postgresql_url
 
 _COPIED_COLUMNS: Final = {
     "keys": "account, region, head, head_hash, head_domain_key, unsettled",
@@ -80,7 +80,7 @@ _COUNT_KEYS_SQL: Final = "SELECT count(*) FROM keys"
 
 def seed(repository: str, keys: int) -> None:
     """Add copies of a repository's keys until it has ``keys`` keys."""
-    if is_url(repository):
+    if is_postgresql_url(repository):
         asyncio.run(_seed_postgresql(repository, keys))
         return
     with closing(sqlite3.connect(repository, isolation_level=None)) as connection:

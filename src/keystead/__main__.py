@@ -38,9 +38,9 @@ def main() -> int:
                 )
         case ["up", *options] if not {"-h", "--help"} & {*options}:
             # Printed first: on a busy host, loading the full CLI takes seconds.
-            from keystead.host.terminal import open_standard_files, try_print_message  # noqa: PLC0415
+            from keystead.host.terminal import reopen_closed_standard_streams, try_print_message  # noqa: PLC0415
 
-            open_standard_files()
+            reopen_closed_standard_streams()
             try_print_message("starting")
     from keystead.cli.app import run_cli  # noqa: PLC0415
 

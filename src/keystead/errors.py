@@ -602,5 +602,5 @@ def _index_by_number(root: type[Refusal]) -> dict[int, type[Refusal]]:
     return found
 
 
-REFUSALS_BY_NUMBER: dict[int, type[Refusal]] = _index_by_number(Refusal)
+REFUSAL_CLASSES_BY_WIRE_CODE: dict[int, type[Refusal]] = _index_by_number(Refusal)
 """Each Refusal class by the number that identifies it on the wire."""

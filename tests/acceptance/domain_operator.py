@@ -23,10 +23,15 @@ from keystead.core.protocols.coordination import (
     DomainStatus,
     RotationAction,
     RotationStatus,
+    sign_install_token_request,
     sign_rotation_command,
-    sign_submission,
 )
-from keystead.core.protocols.module_session.messages import MakeOffer, OfferResponse, Propose, TokenResponse
+from keystead.core.protocols.module_session.messages import (
+    DomainTokenResponse,
+    MakeOffer,
+    Propose,
+    ProposedSealingKeyResponse,
+)
 from keystead.errors import PeerUnavailable
 from keystead.host.system import HostClock, HostDisk
 from keystead.identifiers import DomainId
@@ -139,7 +144,7 @@ class DomainOperator:
         offers = {}
         for member in self.state.members:
             answer = await self._ask(member.name, MakeOffer(domain_key))
-            assert isinstance(answer, OfferResponse), answer
+            assert isinstance(answer, ProposedSealingKeyResponse), answer
             offers[member.id] = answer.offer
         return DropDomainKey(domain_key, tuple(offers[member_id] for member_id in sorted(offers)), ())
 
@@ -148,14 +153,14 @@ class DomainOperator:
 
     async def _token(self, change: DomainChange) -> bytes:
         answer = await self._ask(MODULES[0], Propose(self._approved(change)))
-        assert isinstance(answer, TokenResponse), answer
+        assert isinstance(answer, DomainTokenResponse), answer
         return answer.token
 
     async def _install_token(self, token: bytes, timeout_seconds: float | None) -> None:
         me = self.roles.operator()
         async with asyncio.timeout(timeout_seconds):
             await install_domain_token(
-                UnixNetwork(), self.roles.coordinator, sign_submission(token, me.operator, me.key)
+                UnixNetwork(), self.roles.coordinator, sign_install_token_request(token, me.operator, me.key)
             )
 
     def _approved(self, change: DomainChange) -> bytes:
@@ -167,7 +172,7 @@ class DomainOperator:
             ChangeRequest(directory.domain, hash_token(directory.token), change, expires, nonce)
         )
         signed = change_request.sign_request(request, me.operator, me.key)
-        return change_request.APPROVED_CODEC.encode(ApprovedRequest(request, (signed,)))
+        return change_request.APPROVED_REQUEST_CODEC.encode(ApprovedRequest(request, (signed,)))
 
     async def _ask(self, module: str, request: MakeOffer | Propose) -> object:
         client = ModuleClient(UnixNetwork(), f"unix:{self.roles.data}/run/{module}.sock", SystemRandomness())

@@ -9,7 +9,7 @@ from pathlib import Path
 
 from keystead.host.data_directory import locate_repository
 from keystead.persistence.copying import copy_to_sqlite
-from keystead.persistence.engine import is_url
+from keystead.persistence.engine import is_postgresql_url
 from tests.acceptance.marking.sitecustomize import MASKED_MARKS, get_mark
 from tests.acceptance.service import Service, running_keystead
 from tests.simulators.history import Exposure
@@ -41,7 +41,7 @@ def list_files(root: Path) -> Iterator[Path]:
 def collect_exposures(service: Service) -> Iterator[Exposure]:
     """Yield the service's files and output, and the content of its database."""
     yield Exposure("the output", "".join(service.lines).encode())
-    if is_url(repository := locate_repository(service.data)):
+    if is_postgresql_url(repository := locate_repository(service.data)):
         copy = service.data.parent / "copy.sqlite"
         asyncio.run(copy_to_sqlite(repository, copy))
         yield Exposure("the database", copy.read_bytes())

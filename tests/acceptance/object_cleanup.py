@@ -9,7 +9,7 @@ import boto3
 from botocore.config import Config
 
 from keystead.core.objects.requests import SYSTEM_BUCKET
-from keystead.host.object_store import read_signer
+from keystead.host.object_store import load_request_signer
 from keystead.host.system import HostClock
 from keystead.services.storage.object_store import ObjectStore
 from keystead.services.storage.sweep import OrphanRecordSweeper
@@ -43,11 +43,11 @@ class Backend:
         clock = SettableClock(int((datetime.now(UTC) + timedelta(days=days_later)).timestamp() * 1000))
 
         async def run() -> None:
-            store = ObjectStore(self.url, read_signer(self.credentials, "us-east-1"), HostClock())
+            store = ObjectStore(self.url, load_request_signer(self.credentials, "us-east-1"), HostClock())
             await store.start()
             try:
                 sweeper = OrphanRecordSweeper(store, clock)
-                await sweeper.sweep_amendments()
+                await sweeper.sweep_metadata_updates()
                 await sweeper.sweep_uploads()
             finally:
                 await store.close()

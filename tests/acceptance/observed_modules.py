@@ -14,7 +14,7 @@ from keystead.core.domain.state import DomainState
 from keystead.core.protocols.module_session.messages import Greeting, decode_reply
 from keystead.core.request_ids import format_request_id
 from keystead.host.config.schema import AUDIT_DIRECTORY
-from keystead.persistence.domain_directory import GENESIS_FILE, format_token_name
+from keystead.persistence.domain_directory import GENESIS_FILE, format_token_file_name
 from keystead.primitives.openssh import verify_sshsig
 from tests.simulators.history import AuditRecord, History, InstalledState
 
@@ -92,7 +92,7 @@ def describe_installed_state(data: Path, module: str, version: int, token: bytes
     governors = frozenset(operator.hex() for operator in rule.operators)
     predecessor, signers = b"", governors
     if version:
-        encoded = (data / "domain" / format_token_name(version)).read_bytes()
+        encoded = (data / "domain" / format_token_file_name(version)).read_bytes()
         assert domain_token.hash_token(encoded) == token
         body = domain_token.BODY_CODEC.decode(domain_token.CODEC.decode(encoded).body)
         predecessor, signers = body.predecessor, verify_signers(state, body.approved)

@@ -34,7 +34,7 @@ from keystead.bootstrap.runtime.service_config import load_operator_identity
 from keystead.host.data_directory import DEFAULT_REGION, DataDirectory, list_region_directories, locate_repository
 from keystead.host.endpoint import build_client_environment
 from keystead.persistence.database import Transaction, Value
-from keystead.persistence.engine import is_url, open_database_context
+from keystead.persistence.engine import is_postgresql_url, open_database_context
 from keystead.transport.modules.session_keeper import OperatorIdentity
 from tests.acceptance.aws_cli import start_aws_cli
 from tests.postgresql import PostgresqlServer, running_server
@@ -119,7 +119,7 @@ def modify_repository(data: Path, *changes: tuple[str, Sequence[Value]]) -> None
 def lose_repository(data: Path) -> None:
     """Empty the database or delete its file. The installation must be stopped."""
     repository = locate_repository(data)
-    if is_url(repository):
+    if is_postgresql_url(repository):
         get_postgresql_server().empty(urlsplit(repository).path.removeprefix("/"))
     else:
         for file in data.glob(f"{Path(repository).name}*"):

@@ -33,7 +33,7 @@ from keystead.host.config.schema import (
 from keystead.host.config.toml_io import dump
 from keystead.host.data_directory import INSTALLATION_FILE, locate_repository
 from keystead.host.endpoint import build_client_environment
-from keystead.persistence.engine import is_url
+from keystead.persistence.engine import is_postgresql_url
 from keystead.primitives.randomness import SystemRandomness
 from keystead.transport.modules.session_keeper import OperatorIdentity
 from tests.acceptance.service import get_postgresql_server, running_keystead
@@ -65,7 +65,7 @@ class ServiceProcesses:
     def __init__(self, data: Path, **coordinator: Any) -> None:
         """Copy the template and configure it; ``coordinator`` holds fields of the coordinator's configuration."""
         shutil.copytree(create_template_directory(), data, ignore=shutil.ignore_patterns("*.sock", "*.keeper"))
-        if is_url(former := locate_repository(data)):
+        if is_postgresql_url(former := locate_repository(data)):
             copied = get_postgresql_server().url(
                 get_postgresql_server().new_database(urlsplit(former).path.removeprefix("/"))
             )

@@ -11,9 +11,9 @@ from typing import Any
 
 import pytest
 
-from keystead.admin.objects.store_check.command import BUCKET_PREFIX, Outcome, run_checks
+from keystead.admin.objects.store_check.command import BUCKET_PREFIX, CheckOutcome, run_checks
 from keystead.host.data_directory import OBJECT_STORE_READ_ONLY_KEY_FILE
-from keystead.host.object_store import read_signer
+from keystead.host.object_store import load_request_signer
 from keystead.host.system import HostClock
 from keystead.host.terminal import ExitStatus
 from keystead.services.storage.object_store import ObjectStore
@@ -64,9 +64,9 @@ class CarelessStore(ObjectStore):
 
 def test_a_store_that_ignores_conditions_is_not_usable(backend: Backend) -> None:
     report = asyncio.run(
-        run_checks(CarelessStore(backend.url, read_signer(backend.credentials, "us-east-1"), HostClock()))
+        run_checks(CarelessStore(backend.url, load_request_signer(backend.credentials, "us-east-1"), HostClock()))
     )
-    unsafe = {check.behaviour: check.detail for check in report.checks if check.outcome is Outcome.UNSAFE}
+    unsafe = {check.behaviour: check.detail for check in report.checks if check.outcome is CheckOutcome.UNSAFE}
     assert not report.usable
     assert unsafe["PutObject honours If-Match and If-None-Match"] == "if-none-match was ignored"
     assert unsafe["only one of concurrent conditional writes succeeds"].startswith("8 concurrent writes")

@@ -192,7 +192,7 @@ def test_a_disabled_key_is_located_and_described_but_not_returned(kmip_service, 
 
 
 def test_the_largest_value_is_stored_and_a_fifth_name_is_rejected(client):
-    value = b"v" * creation.MAX_VALUE_BYTES
+    value = b"v" * creation.MAX_KEY_MATERIAL_BYTES
     key = client.store(kmip.register(kmip.PASSWORD, value, *[attribute("Name", letter * 256) for letter in "abcd"]))
     assert client.get(key) == value
     assert (

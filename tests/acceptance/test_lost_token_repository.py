@@ -13,7 +13,7 @@ from botocore.exceptions import ClientError
 
 from keystead.core.protocols.coordination import RotationAction
 from keystead.host.data_directory import SQLITE_FILE
-from keystead.host.service_names import HUMAN_OPERATOR, locate_operator_key
+from keystead.host.service_names import FIRST_HUMAN_OPERATOR_NAME, locate_operator_key
 from keystead.host.terminal import ExitStatus
 from tests.acceptance.domain_operator import DomainOperator
 from tests.acceptance.downtime import wait_for_service_process
@@ -125,7 +125,7 @@ def test_a_database_from_before_a_rotation_says_which_domain_key_it_needs(tmp_pa
             "--data",
             str(roles.data),
             "--sign-with",
-            str(roles.data / locate_operator_key(HUMAN_OPERATOR)),
+            str(roles.data / locate_operator_key(FIRST_HUMAN_OPERATOR_NAME)),
         )
         assert keystead(*request, "reinstate-domain-key", old.hex()[:16]).returncode == 0
         assert roles.create_client().decrypt(CiphertextBlob=ciphertext)["Plaintext"] == b"old"

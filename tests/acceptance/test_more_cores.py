@@ -84,7 +84,7 @@ def connected(service: Service) -> list[float]:
         sample.value
         for report in reports(service, "cryptography").values()
         for sample in ([] if report is None else report.samples)
-        if sample.metric == metrics.CONNECTIONS.name
+        if sample.metric == metrics.HTTP_CONNECTIONS_METRIC.name
     ]
 
 

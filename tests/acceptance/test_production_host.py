@@ -11,7 +11,7 @@ import pytest
 from botocore.exceptions import ClientError
 
 from keystead.admin.client_model import write_model
-from keystead.host.config.production import INCOMING_DIRECTORY
+from keystead.host.config.production import INSTALL_STAGING_DIRECTORY
 from keystead.host.data_directory import OBJECT_STORE_DIRECTORY, OBJECT_STORE_KEY_FILE
 from tests.acceptance.production_hosts import ProductionHost, retry_until_success, run_json_command
 from tests.acceptance.service import Service, keystead, running_keystead
@@ -47,7 +47,7 @@ def test_a_new_host_serves_clients(hosts: list[ProductionHost], database: str) -
     assert report["operator_keys"] == keys
     refused = keystead("init", *options, "--root", str(second.root))
     assert "the keys of another Keystead installation" in refused.stderr
-    assert not (second.state / INCOMING_DIRECTORY).exists()
+    assert not (second.state / INSTALL_STAGING_DIRECTORY).exists()
     first.start()
     client = first.client(report)
     key = retry_until_success(client.create_key)["KeyMetadata"]["KeyId"]
@@ -81,7 +81,7 @@ def test_a_backup_is_restored_in_production_and_elsewhere(hosts: list[Production
     run_json_command("backup", "--data", str(lost.state), "--to", backup, "--with-root-slots")
     lost.kill()
 
-    run_json_command("restore", backup, "--data", str(new.state / INCOMING_DIRECTORY))
+    run_json_command("restore", backup, "--data", str(new.state / INSTALL_STAGING_DIRECTORY))
     assert new.make("init", "--operator-key", key)["access_key_id"] is None
     new.start()
     assert retry_until_success(lambda: new.client(report).decrypt(CiphertextBlob=sealed))["Plaintext"] == b"kept"

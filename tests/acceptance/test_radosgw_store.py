@@ -7,8 +7,8 @@ from collections.abc import Iterator
 import pytest
 
 from keystead.admin.objects.store_check.checks import CHECKS
-from keystead.admin.objects.store_check.command import Outcome, run_checks
-from keystead.host.object_store import read_signer
+from keystead.admin.objects.store_check.command import CheckOutcome, run_checks
+from keystead.host.object_store import load_request_signer
 from keystead.host.system import HostClock
 from keystead.host.terminal import ExitStatus
 from keystead.services.storage import object_store
@@ -39,10 +39,10 @@ def test_the_gateway_is_safe_apart_from_its_known_faults(gateway: Gateway) -> No
 
 
 def test_the_checks_find_those_faults_in_an_unknown_store(gateway: Gateway, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(object_store, "recognize_product", lambda _: StoreProduct.OTHER)
-    store = object_store.ObjectStore(gateway.url, read_signer(gateway.credentials, "us-east-1"), HostClock())
+    monkeypatch.setattr(object_store, "detect_object_store_product", lambda _: StoreProduct.OTHER)
+    store = object_store.ObjectStore(gateway.url, load_request_signer(gateway.credentials, "us-east-1"), HostClock())
     report = asyncio.run(run_checks(store))
-    failed = {check.behaviour: check.detail for check in report.checks if check.outcome is not Outcome.SAFE}
+    failed = {check.behaviour: check.detail for check in report.checks if check.outcome is not CheckOutcome.SAFE}
     assert failed.keys() == {check.behaviour for check in CHECKS if check.handled_for is StoreProduct.CEPH}, failed
     assert report.buckets_left == []
 

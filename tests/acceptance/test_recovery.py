@@ -8,7 +8,7 @@ import psutil
 import pytest
 
 from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
-from keystead.core.domain.state import DomainState, HolderStatus, MemberRole
+from keystead.core.domain.state import DomainState, MemberRole, SealingKeyStatus
 from keystead.core.protocols.coordination import RotationAction
 from keystead.identifiers import ModuleId
 from tests.acceptance.domain_operator import DomainOperator
@@ -104,8 +104,10 @@ def test_new_modules_on_new_hardware_serve_all_keys(tmp_path: Path) -> None:
             "module-3": MemberRole.ACTIVE, "module-4": MemberRole.ACTIVE, "recovery": MemberRole.RECOVERY,
         }  # fmt: skip
         fates = {state.find_member(ModuleId(one.module)): one.fate for one in state.holders}
-        assert fates.pop(None) is HolderStatus.OUTSTANDING  # of the lost modules, whose sealing keys may still exist
-        assert set(fates.values()) == {HolderStatus.HOLDS}
+        assert (
+            fates.pop(None) is SealingKeyStatus.OUTSTANDING
+        )  # of the lost modules, whose sealing keys may still exist
+        assert set(fates.values()) == {SealingKeyStatus.HOLDS}
         operator.change("add-domain-key")
         assert opened(service, ciphertext) == b"before the loss"
 

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from keystead.host.config.production import INCOMING_DIRECTORY
+from keystead.host.config.production import INSTALL_STAGING_DIRECTORY
 from tests.acceptance.production_hosts import ProductionHost, retry_until_success, run_json_command
 from tests.acceptance.service import keystead
 from tests.effort import choose_repetitions
@@ -65,7 +65,7 @@ def test_one_new_host_takes_the_place_of_several(hosts: list[ProductionHost]) ->
         first.kill()
         second.kill()
 
-        run_json_command("restore", backup, "--data", str(new.state / INCOMING_DIRECTORY))
+        run_json_command("restore", backup, "--data", str(new.state / INSTALL_STAGING_DIRECTORY))
         new.make(*begun, "--database", server.url(server.new_database()))
         new.start()
         assert opened(new, report, ciphertext) == b"kept"
@@ -90,7 +90,7 @@ def test_a_recovery_member_brings_a_host_back_to_production(hosts: list[Producti
     run_json_command("backup", "--data", str(lost.state), "--to", backup)
     lost.kill()
 
-    data = ("--data", str(new.state / INCOMING_DIRECTORY))
+    data = ("--data", str(new.state / INSTALL_STAGING_DIRECTORY))
     run_json_command("restore", backup, *data)
     done("recovery", "begin", *data, "--output", request)
     done("operator", "sign", request, "--key", key)

@@ -25,8 +25,8 @@ from keystead.persistence.engine import open_database_context
 from keystead.persistence.key_reader import SqlKeyReader
 from keystead.primitives.digest import sha256
 from keystead.primitives.randomness import SystemRandomness
-from keystead.services.authentication.server import SessionVoucherSource
-from keystead.transport.modules.connected_modules import DomainSession
+from keystead.services.authentication.server import ModuleSessionProofKeySource
+from keystead.transport.modules.connected_modules import SessionOnlyModuleConnections
 from keystead.transport.modules.module_pool import ModulePool
 from keystead.transport.unix import UnixNetwork
 from tests.acceptance.aws_cli import start_aws_cli
@@ -148,9 +148,9 @@ class Impostor:
         self._region = name
         network, clock, randomness = UnixNetwork(), HostClock(), SystemRandomness()
         world = (domain, clock, randomness)
-        vouching = DomainSession(network, region.modules, service.operator("authentication"), *world)
+        vouching = SessionOnlyModuleConnections(network, region.modules, service.operator("authentication"), *world)
         self._front_end = service.operator("cryptography")
-        self._vouching = SessionVoucherSource({name: vouching})
+        self._vouching = ModuleSessionProofKeySource({name: vouching})
         self._pool = ModulePool(network, region.modules, self._front_end, *world)
         self._sessions = vouching
 
@@ -160,7 +160,7 @@ class Impostor:
             running = [tasks.create_task(one.run()) for one in (self._sessions, self._pool)]
             async with asyncio.timeout(20):
                 await self._pool.wait_until_ready()
-                while not self._vouching.get_vouchers():  # noqa: ASYNC110 - the session tells nobody
+                while not self._vouching.get_proof_keys():  # noqa: ASYNC110 - the session tells nobody
                     await asyncio.sleep(0.05)
             outcomes = [await self._ask(*request) for request in requests]
             for task in running:
@@ -180,8 +180,8 @@ class Impostor:
             audience=self._front_end.operator,
             context={},
         )
-        voucher = self._vouching.get_vouchers()[self._region]
-        proof = voucher.prover.prove(
+        voucher = self._vouching.get_proof_keys()[self._region]
+        proof = voucher.prover.issue_proof(
             encode_shared_claims(claims), SystemRandomness().token(16), sha256(body), now, now + PROOF_LIFETIME_MS
         )
         return await self._pool.submit(WorkItem(proof, body, (record,)), voucher.token)

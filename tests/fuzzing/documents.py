@@ -4,7 +4,7 @@ from functools import partial
 from xml.etree import ElementTree as ET
 
 from keystead.core.objects.bucket_creation import parse_bucket_configuration
-from keystead.core.objects.bucket_settings import SETTING_CHANGES
+from keystead.core.objects.bucket_settings import SETTING_UPDATER_BY_OPERATION
 from keystead.core.objects.buckets import Bucket
 from keystead.core.objects.cors import build_cors_headers, check_cors_rules
 from keystead.core.objects.data_keys import parse_tagging_document
@@ -14,7 +14,7 @@ from keystead.core.objects.lifecycle import to_client_rules, to_store_rules
 from keystead.core.policy.compiled import compile_policy
 from keystead.core.policy.document import parse_policy
 from keystead.core.policy.evaluation import evaluate
-from keystead.core.policy.named_principals import find_policy_principals, rename_in_policy
+from keystead.core.policy.named_principals import find_policy_principals, rename_principals_in_policy
 from keystead.errors import ServiceError
 from keystead.services.storage.deletions import format_deletions, parse_deletions
 from keystead.services.storage.uploads import parse_listed_parts
@@ -49,7 +49,7 @@ _READERS = (
     check_cors_rules,
     *[
         partial(change, Bucket(name="b", account="1" * 12, region="r", created=1))
-        for change in SETTING_CHANGES.values()
+        for change in SETTING_UPDATER_BY_OPERATION.values()
     ],
 )
 
@@ -112,7 +112,7 @@ def check_policy(data):
         return
     listed = [statement.principals for statement in parsed.statements if statement.principals]
     assert find_policy_principals(data.decode()) == frozenset().union(*[one.identities for one in listed])
-    assert parse_policy(rename_in_policy(data.decode(), lambda name: name)) == parsed
+    assert parse_policy(rename_principals_in_policy(data.decode(), lambda name: name)) == parsed
     try:
         evaluate(world.request(), compile_policy(parsed), ())
     except ServiceError as error:

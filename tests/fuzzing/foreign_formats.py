@@ -37,7 +37,7 @@ def check_openssh(data):
     assert signature is None or openssh.dearmor(openssh.armor(signature)) == signature
     _try_parse(OperatorKey.load, data)
     _try_parse(lambda signed: openssh.has_default_parameters(_NAMESPACE, signed), data)
-    if _try_parse(lambda signed: openssh.read_signer(_NAMESPACE, signed), data) == _KEY.public:
+    if _try_parse(lambda signed: openssh.read_signer_public_key(_NAMESPACE, signed), data) == _KEY.public:
         try:
             openssh.verify_sshsig(_KEY.public, _NAMESPACE, b"a message", data)
         except SignatureError:

@@ -12,13 +12,13 @@ from urllib.parse import urlencode
 from msgspec.structs import replace
 
 from keystead.core.domain.state import Permission
-from keystead.core.identities.entry_fields import stamp_new_version
+from keystead.core.identities.entry_fields import record_change_in_history
 from keystead.core.identities.issuers import Issuer, apply_fetched_keys, parse_key_set
 from keystead.errors import PeerUnavailable, Refusal
 from keystead.services.authentication.credentials import CredentialStore
 from keystead.services.authentication.issuer_keys import IssuerKeyRefresher
 from keystead.services.authentication.reconciling import StoreReconciler
-from keystead.services.authentication.sharing import is_key_state_current
+from keystead.services.authentication.sharing import is_key_metadata_current
 from keystead.services.authentication.store_codec import encode_store
 from tests.simulators.identity_clients import ACCOUNT, IdentityClients
 from tests.simulators.parties import person
@@ -80,7 +80,7 @@ _FORK = replace(stores.BASE, **stores.change_ada(policies=(stores.NARROWED,), bo
 STORE_SEEDS = (
     encode_store(stores.BASE),
     encode_store(replace(_FORK, history=None)),
-    encode_store(stamp_new_version(stores.BASE, _FORK, _SERVICE.operator.id, 5)),
+    encode_store(record_change_in_history(stores.BASE, _FORK, _SERVICE.operator.id, 5)),
 )
 
 
@@ -105,7 +105,9 @@ def _reset_service():
 def _restart(disk):
     """Do what a service does with its store when it starts."""
     credentials = CredentialStore(disk, _RANDOMNESS)
-    is_key_state_current(credentials.without_identities, _SERVICE.operator.id, _DOMAIN.state, {}, DEFAULT_TIME_MS)
+    is_key_metadata_current(
+        credentials.store_without_identities, _SERVICE.operator.id, _DOMAIN.state, {}, DEFAULT_TIME_MS
+    )
     for identity in credentials.identities:
         for key in identity.keys:
             credentials.find(key.id, None)
@@ -133,7 +135,7 @@ def check_fetched_keys(data):
     async def seek():
         try:
             await IssuerKeyRefresher(
-                lambda: service.credentials.without_identities.issuers, fetch, store, problems.append
+                lambda: service.credentials.store_without_identities.issuers, fetch, store, problems.append
             ).refresh_on_demand(_URL)
         except PeerUnavailable:
             assert "unexpected" not in problems[0]

@@ -2,7 +2,7 @@
 
 from keystead.core.kmip import creation, messages, ttlv
 from keystead.core.kmip.constants import CipherMode, Operation, Padding, Tag
-from keystead.core.kmip.objects import Description
+from keystead.core.kmip.objects import ObjectMetadata
 from keystead.errors import KmipError
 from tests import kmip_messages as kmip
 from tests.simulators.kmip_objects import MemoryKmipService
@@ -34,7 +34,7 @@ SEEDS = tuple(kmip.encode_request(*batch) for batch in _BATCHES)
 
 async def _read_create_key_pair(context, payload):
     """Stop before the key is generated, which is too slow for fuzzing."""
-    creation.read_create_key_pair(payload, 0)
+    creation.parse_create_key_pair_request(payload, 0)
     return ()
 
 
@@ -53,4 +53,4 @@ def check(data):
     assert not service.failures
     assert service.store.objects == before or any(result.reason is None for result in results)
     for stored in service.store.objects.values():
-        assert Description.decode(stored.attributes).encode() == stored.attributes
+        assert ObjectMetadata.decode(stored.attributes).encode() == stored.attributes

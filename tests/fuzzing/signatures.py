@@ -3,7 +3,7 @@
 from contextlib import suppress
 
 from keystead.core.objects import requests
-from keystead.core.objects.descriptions import parse_description
+from keystead.core.objects.descriptions import parse_object_metadata_headers
 from keystead.core.protocols.sigv4 import canonical, s3, verification
 from keystead.core.protocols.sigv4.canonical import SignedRequest, derive_signing_key
 from keystead.errors import ServiceError
@@ -106,7 +106,7 @@ S3_SEEDS = (
 def check_s3(data):
     """Check that an accepted request still does exactly what was signed."""
     with suppress(ServiceError):
-        parse_description(_parse_s3_request(data).headers)
+        parse_object_metadata_headers(_parse_s3_request(data).headers)
     verdict = _verify_s3_request(data)
     assert isinstance(verdict, str) or verdict in _SIGNED_REQUESTS
 

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from keystead.core.database_hosts import ETCD_PORT, LOCAL_ETCD_PORT, PATRONI_PORT, POSTGRESQL_PORT
-from keystead.core.database_takeover import SKIPPED_TIMELINES
+from keystead.core.database_takeover import TIMELINES_SKIPPED_ON_PROMOTION
 from keystead.host.builtin_database import PUBLIC_DIRECTORY, STATE_DIRECTORY
 from tests.acceptance.probes import SINGLE_ATTEMPT_RETRIES, WRITE_INTERVAL_SECONDS, get_outcome, wait_until
 from tests.acceptance.production_hosts import retry_until_success
@@ -164,7 +164,7 @@ def test_standbys_replace_a_primary_while_none_of_them_is_synchronous(site: Site
     wait_until(
         lambda: get_outcome(site.create_client(standby.name, retries=SINGLE_ATTEMPT_RETRIES).create_key) == "served"
     )
-    wait_until(lambda: read_patroni_status(standby).get("timeline", 0) > timeline + SKIPPED_TIMELINES)
+    wait_until(lambda: read_patroni_status(standby).get("timeline", 0) > timeline + TIMELINES_SKIPPED_ON_PROMOTION)
     lost.network.drop_nothing()
     bring_back(site, lost)
     wait_until(lambda: len(list_former_data(lost)) > copies)

@@ -7,7 +7,7 @@ from hashlib import sha256
 from pathlib import Path
 from uuid import UUID
 
-from keystead.core.keys.record import KeyChange, KeyTransaction, TokenChange
+from keystead.core.keys.record import KeyChange, KeyTokenChange, KeyTransaction
 from keystead.identifiers import AccountId, DomainKeyId, KeyId, Region
 from keystead.persistence.engine import open_database
 from keystead.persistence.key_writer import SqlDomainKeyFence, SqlKeyWriter
@@ -34,7 +34,7 @@ async def _write(writer: SqlKeyWriter, number: int) -> None:
 
 
 def _make_key_change(key_id: KeyId, replaces: bytes, head: bytes, version: int) -> KeyChange:
-    tokens = (TokenChange(version, DOMAIN_KEY, head),)
+    tokens = (KeyTokenChange(version, DOMAIN_KEY, head),)
     return KeyChange(key_id, AccountId("111122223333"), Region("eu-central-1"), replaces, head, DOMAIN_KEY, tokens)
 
 

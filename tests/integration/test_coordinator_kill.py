@@ -11,13 +11,13 @@ from random import Random
 
 import pytest
 
-from keystead.bootstrap.supervisor.first_start import FoundingOperator, create_domain
+from keystead.bootstrap.supervisor.first_start import InitialOperator, create_domain
 from keystead.core.domain import change_request
 from keystead.core.domain.change_request import AddDomainKey, ApprovedRequest, ChangeRequest
 from keystead.core.domain.domain_token import hash_token
 from keystead.core.domain.state import Permission
-from keystead.core.protocols.coordination import InstallTokenRequest, sign_submission
-from keystead.core.protocols.module_session.messages import Propose, TokenResponse
+from keystead.core.protocols.coordination import InstallTokenRequest, sign_install_token_request
+from keystead.core.protocols.module_session.messages import DomainTokenResponse, Propose
 from keystead.errors import PeerUnavailable
 from keystead.host.config.schema import CoordinatorConfiguration, ModuleConfiguration
 from keystead.host.config.toml_io import dump
@@ -50,10 +50,10 @@ class Host:
         self.processes: dict[str, subprocess.Popen[bytes]] = {}
         self.dice = Random(1)
         self.randomness = SystemRandomness()
-        self.founder = FoundingOperator(
+        self.founder = InitialOperator(
             "ada", OperatorKey.generate(self.randomness, "ada"), frozenset({Permission.GOVERN})
         )
-        self.carrier = FoundingOperator(
+        self.carrier = InitialOperator(
             "carrier", OperatorKey.generate(self.randomness, "c"), frozenset({Permission.CARRY})
         )
 
@@ -113,9 +113,9 @@ class Host:
         approved = ApprovedRequest(request, (change_request.sign_request(request, ada, self.founder.key),))
         client = ModuleClient(UnixNetwork(), address(MODULES[0]), self.randomness)
         async with keep_connected(client):
-            answer = await client.control(Propose(change_request.APPROVED_CODEC.encode(approved)))
-        assert isinstance(answer, TokenResponse)
-        return sign_submission(answer.token, ada, self.founder.key)
+            answer = await client.control(Propose(change_request.APPROVED_REQUEST_CODEC.encode(approved)))
+        assert isinstance(answer, DomainTokenResponse)
+        return sign_install_token_request(answer.token, ada, self.founder.key)
 
     @property
     def domain(self) -> DomainId:

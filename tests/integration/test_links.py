@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from keystead.bootstrap.supervisor.first_start import FoundingOperator, create_domain
+from keystead.bootstrap.supervisor.first_start import InitialOperator, create_domain
 from keystead.core.domain import change_request
 from keystead.core.domain.change_request import (
     AddDomainKey,
@@ -23,8 +23,8 @@ from keystead.core.domain.change_request import (
 )
 from keystead.core.domain.state import Permission
 from keystead.core.protocols import links
-from keystead.core.protocols.coordination import InstallTokenRequest, sign_submission
-from keystead.core.protocols.module_session.messages import Propose, TokenResponse
+from keystead.core.protocols.coordination import InstallTokenRequest, sign_install_token_request
+from keystead.core.protocols.module_session.messages import DomainTokenResponse, Propose
 from keystead.host.config.schema import CoordinatorConfiguration, LinkConfiguration, LinkPeer, ModuleConfiguration
 from keystead.host.config.toml_io import dump
 from keystead.host.system import HostClock, HostDisk
@@ -47,7 +47,7 @@ PERMISSIONS = {
     "host-b": Permission.LINK,
 }
 FOUNDERS = {
-    name: FoundingOperator(name, OperatorKey.generate(RANDOMNESS, name), frozenset({one}))
+    name: InitialOperator(name, OperatorKey.generate(RANDOMNESS, name), frozenset({one}))
     for name, one in PERMISSIONS.items()
 }
 MODULE, COORDINATOR = "unix:b/module-1.sock", "unix:b/coordinator.sock"
@@ -120,9 +120,9 @@ class Hosts:
         approved = ApprovedRequest(request, (change_request.sign_request(request, ada.to_operator().id, ada.key),))
         client = ModuleClient(UnixNetwork(), module, RANDOMNESS)
         async with keep_connected(client):
-            answer = await client.control(Propose(change_request.APPROVED_CODEC.encode(approved)))
-        assert isinstance(answer, TokenResponse)
-        return sign_submission(answer.token, ada.to_operator().id, ada.key)
+            answer = await client.control(Propose(change_request.APPROVED_REQUEST_CODEC.encode(approved)))
+        assert isinstance(answer, DomainTokenResponse)
+        return sign_install_token_request(answer.token, ada.to_operator().id, ada.key)
 
 
 def logged(process: subprocess.Popen[bytes], event: str) -> dict:

@@ -15,7 +15,12 @@ from pathlib import Path
 import pytest
 
 from keystead.core.keys.record import KeyRecord
-from keystead.core.protocols.module_session.work import WorkItem, decode_outcomes, encode_work, pack_requests_into_frame
+from keystead.core.protocols.module_session.work import (
+    WorkItem,
+    decode_response_frame,
+    encode_request_frame,
+    pack_requests_into_frame,
+)
 from keystead.core.tokens.ciphertext_blob import CiphertextBlob
 from keystead.host.system import HostClock
 from keystead.primitives.labels import Label
@@ -106,10 +111,12 @@ def _memory(pid: int) -> Iterator[bytes]:
 
 
 def _answers(front_end: FrontEnd, items: list[WorkItem]) -> list[dict[str, str]]:
-    content = encode_work(pack_requests_into_frame([(item, front_end.voucher.operator_key_token) for item in items]))
+    content = encode_request_frame(
+        pack_requests_into_frame([(item, front_end.voucher.operator_key_token) for item in items])
+    )
     answer = front_end.peer.exchange(front_end.peer.connection.seal(content))
     assert isinstance(answer, bytes)
-    outcomes = decode_outcomes(answer).outcomes
+    outcomes = decode_response_frame(answer).outcomes
     assert all(outcome.code == "" for outcome in outcomes), outcomes[0]
     return [json.loads(bytes(outcome.body)) for outcome in outcomes]
 

@@ -9,7 +9,7 @@ from keystead.core.objects.documents import parse_document
 from keystead.core.objects.key_encoding import encode_object_key
 from keystead.core.objects.requests import parse_s3_request
 from keystead.host.data_directory import OBJECT_STORE_KEY_FILE
-from keystead.host.object_store import read_signer
+from keystead.host.object_store import load_request_signer
 from keystead.host.system import HostClock
 from keystead.services.storage import stored_listings
 from keystead.services.storage.data_key_provider import ReceivedRequest
@@ -45,7 +45,7 @@ def listed(store, element, markers, **parameters):
     """Return names and versions of all pages that a client gets."""
 
     async def pages():
-        signer = read_signer(store.folder / OBJECT_STORE_KEY_FILE, "us-east-1")
+        signer = load_request_signer(store.folder / OBJECT_STORE_KEY_FILE, "us-east-1")
         client = ObjectStore(f"http://127.0.0.1:{store.port}", signer, HostClock())
         await client.start()
         found, asked = [], {"encoding-type": "url", **parameters}

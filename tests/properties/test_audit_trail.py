@@ -10,7 +10,7 @@ from msgspec import msgpack
 from keystead.admin.audit.trails import StoredTrail
 from keystead.core.audit.blocks import (
     INITIAL_CHAIN_DIGEST,
-    TAG_BYTES,
+    MAC_TAG_BYTES,
     AuditRecord,
     ModuleAuditFileHeader,
     RecordBlock,
@@ -116,8 +116,8 @@ def test_correctly_linked_blocks_with_any_content_are_read_or_refused(contents: 
     )
     for one in contents:
         content = msgpack.encode(one)
-        digest = sha256(digest + content + bytes(TAG_BYTES))
-        part += len(content).to_bytes(4, "big") + content + bytes(TAG_BYTES) + digest
+        digest = sha256(digest + content + bytes(MAC_TAG_BYTES))
+        part += len(content).to_bytes(4, "big") + content + bytes(MAC_TAG_BYTES) + digest
     try:
         for entry in TrailReader().read(part):
             build_cloudtrail_event(entry)

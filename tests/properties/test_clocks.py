@@ -6,7 +6,7 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 
 from keystead.core.clocks import (
-    MAX_USABLE_OFFSET_MS,
+    MAX_TOLERATED_CLOCK_OFFSET_MS,
     ClockOffset,
     HostClockReport,
     estimate_offset,
@@ -18,7 +18,7 @@ NOW = 1_800_000_000_000
 SLOWEST = 3_000
 """Milliseconds that an answer takes at most."""
 errors = st.integers(-15 * MINUTE, 15 * MINUTE) | st.sampled_from(
-    [0, MAX_USABLE_OFFSET_MS, -MAX_USABLE_OFFSET_MS, 2 * MAX_USABLE_OFFSET_MS]
+    [0, MAX_TOLERATED_CLOCK_OFFSET_MS, -MAX_TOLERATED_CLOCK_OFFSET_MS, 2 * MAX_TOLERATED_CLOCK_OFFSET_MS]
 )
 """By how much a clock is wrong."""
 small_errors = st.integers(-1_000, 1_000)
@@ -83,7 +83,7 @@ def test_one_liar_takes_no_host_out_of_service(
 
 @given(
     st.sampled_from([-1, 1]),
-    st.integers(MAX_USABLE_OFFSET_MS + SLOWEST + 2_000, 2**40),
+    st.integers(MAX_TOLERATED_CLOCK_OFFSET_MS + SLOWEST + 2_000, 2**40),
     st.lists(small_errors, min_size=2, max_size=5),
     st.data(),
 )

@@ -26,7 +26,7 @@ from keystead.core.domain.change_request import (
     DropDomainKey,
     ReinstateDomainKey,
     RemoveMember,
-    RenewHolder,
+    RenewSealingKey,
     RetireDomainKey,
 )
 from keystead.core.domain.state import DomainKeyStatus
@@ -256,7 +256,7 @@ def test_an_uninstalled_rival_of_a_drop_does_not_reveal_the_dropped_key() -> Non
     life.domain.clock.time += life.domain.state.parameters.retirement_ms
     offer = life.offer(other)
     assert offer is not None
-    assert life.propose(one, RenewHolder(offer)) is not None
+    assert life.propose(one, RenewSealingKey(offer)) is not None
     offers = {host.module.identity.id: life.offer(host, old) or b"" for host in life.living}
     drop = life.propose(one, DropDomainKey(old, tuple(made for _, made in sorted(offers.items())), ()))
     _installed(life, drop)
@@ -298,7 +298,7 @@ def test_a_new_member_gets_the_keys_once_both_sides_installed_its_admission() ->
     assert known is not None
     assert all(life.promise(host, known) for host in life.living[:3])
     assert life.install(newcomer, known)
-    assert not newcomer.module.in_service
+    assert not newcomer.module.is_in_service
     assert not life.export_random_key(one, known)  # it has not installed it itself
     assert life.install(one, known)
     known.statements, said = {other.module.identity.id: known.statements[one.module.identity.id]}, known.statements
@@ -308,5 +308,5 @@ def test_a_new_member_gets_the_keys_once_both_sides_installed_its_admission() ->
     assert life.export_random_key(one, known)
     assert life.serve(newcomer, known)
     newcomer.start()
-    assert newcomer.module.in_service
+    assert newcomer.module.is_in_service
     life.check()

@@ -27,12 +27,12 @@ from keystead.core.protocols.authentication import (
     encode,
 )
 from keystead.core.protocols.coordination import REQUEST_CODEC, RESPONSE_CODEC
-from keystead.core.protocols.proof import ProofIssuer
+from keystead.core.protocols.proof import AuthenticationProofIssuer
 from keystead.errors import FormatError
 from keystead.identifiers import DomainId, OperatorId, Region
 from keystead.primitives.labels import Label
 from keystead.primitives.openssh import OperatorKey
-from keystead.services.authentication.authenticator import Authenticator, Voucher
+from keystead.services.authentication.authenticator import AuthenticationProofKey, Authenticator
 from keystead.services.authentication.handover import IdentityStorePeerHandler
 from keystead.services.authentication.server import ClientConnection
 from keystead.services.authentication.storage_requests import StorageAuthorizer
@@ -124,8 +124,8 @@ def authentication_connection(*, introduced: bool) -> tuple[ClientConnection, Re
     dice = SeededRandomness(1, "service")
     credentials: Any = SimpleNamespace(find=lambda *_: None)
     authenticator = Authenticator(credentials, frozenset({Region("us-east-1")}), dice)
-    voucher = Voucher(ProofIssuer(bytes(32)), b"token", 0)
-    vouching = SimpleNamespace(get_vouchers=lambda: {"us-east-1": voucher}, get_tokens=lambda: (b"token",))
+    voucher = AuthenticationProofKey(AuthenticationProofIssuer(bytes(32)), b"token", 0)
+    vouching = SimpleNamespace(get_proof_keys=lambda: {"us-east-1": voucher}, get_tokens=lambda: (b"token",))
     state: Any = SimpleNamespace(find_operator=OPERATORS.get)
     clock: Any = SimpleNamespace(now=lambda: 1_767_225_600_000)
     keys = (SealingKey(1, bytes(32)),)
@@ -346,7 +346,7 @@ def test_a_stream_is_split_into_the_same_messages_however_it_arrives(sent: list[
 
 
 @given(
-    messages | st.just(links.OPENING_MESSAGE_CODEC.encode(links.DocumentSyncRequest(DomainId(bytes(32))))),
+    messages | st.just(links.OPENING_MESSAGE_CODEC.encode(links.DomainDocumentSyncRequest(DomainId(bytes(32))))),
     st.binary(max_size=40),
     st.integers(1, 9),
 )

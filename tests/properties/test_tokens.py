@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from keystead.core.domain import change_request, domain_token, genesis, promise, succession
 from keystead.core.domain.change_request import AddDomainKey
-from keystead.core.domain.promise import Promise
+from keystead.core.domain.promise import InstallPromise
 from keystead.core.domain.quorum import OperatorThreshold, QuorumRules, Rule, RuleThreshold, check_rules, require_quorum
 from keystead.core.encoding import DocumentCodec
 from keystead.core.protocols import coordination
@@ -28,7 +28,7 @@ ADA = person("ada")
 PARTIES = Parties([ADA], ["module-1"], QuorumRules(make_quorum_rule(1, ADA)))
 REQUEST = PARTIES.request(AddDomainKey())
 TOKEN = PARTIES.token(REQUEST, ADA)
-PROMISE = promise.CODEC.encode(Promise(bytes(32), bytes(32), bytes(32), bytes(16), b"signature"))
+PROMISE = promise.CODEC.encode(InstallPromise(bytes(32), bytes(32), bytes(32), bytes(16), b"signature"))
 DOCUMENTS: dict[str, tuple[bytes, DocumentCodec[msgspec.Struct]]] = {
     "genesis": (PARTIES.genesis, genesis.CODEC),  # type: ignore[dict-item]
     "genesis body": (genesis.CODEC.decode(PARTIES.genesis).body, genesis.BODY_CODEC),  # type: ignore[dict-item]
@@ -111,7 +111,7 @@ def test_a_document_that_is_too_long_or_too_deep_is_refused() -> None:
 def test_an_edited_token_is_refused_with_a_typed_error(start: int, put: bytes) -> None:
     changed = TOKEN[:start] + put + TOKEN[start + len(put) :]
     try:
-        successor = succession.verify_successor(PARTIES.state, PARTIES.hash, changed, FIXED_NOW_MS)
+        successor = succession.verify_next_token(PARTIES.state, PARTIES.hash, changed, FIXED_NOW_MS)
     except Refusal:
         assert changed != TOKEN
     else:
@@ -136,9 +136,9 @@ def test_any_bytes_are_a_canonical_ciphertext_blob_or_refused(garbage: bytes) ->
 def test_different_encryption_contexts_have_different_encodings(one: dict[str, str], other: dict[str, str]) -> None:
     """The order of pairs is irrelevant."""
     key_id = KeyId("00000000-0000-0000-0000-000000000000")
-    bindings = [ciphertext_blob.build_binding(key_id, 1, context) for context in (one, other)]
+    bindings = [ciphertext_blob.build_ciphertext_associated_data(key_id, 1, context) for context in (one, other)]
     assert (bindings[0] == bindings[1]) == (one == other)
-    assert ciphertext_blob.build_binding(key_id, 1, dict(reversed(one.items()))) == bindings[0]
+    assert ciphertext_blob.build_ciphertext_associated_data(key_id, 1, dict(reversed(one.items()))) == bindings[0]
 
 
 @given(one=st.lists(st.binary(max_size=6), max_size=4), other=st.lists(st.binary(max_size=6), max_size=4))
@@ -149,11 +149,17 @@ def test_different_lists_of_fields_have_different_encodings(one: list[bytes], ot
 @given(st.lists(st.tuples(st.text(max_size=4), st.text(max_size=4), st.text(max_size=4)), min_size=2, max_size=2))
 def test_different_keys_have_different_bindings(keys: list[tuple[str, str, str]]) -> None:
     """Account, region, key, version and usage each count."""
-    bindings = [key_token.build_binding(AccountId(a), Region(b), KeyId(c), 1, "ENCRYPT_DECRYPT") for a, b, c in keys]
+    bindings = [
+        key_token.build_key_token_associated_data(AccountId(a), Region(b), KeyId(c), 1, "ENCRYPT_DECRYPT")
+        for a, b, c in keys
+    ]
     assert (bindings[0] == bindings[1]) == (keys[0] == keys[1])
     for version, usage in ((2, "ENCRYPT_DECRYPT"), (1, "SIGN_VERIFY")):
         account, region, key_id = keys[0]
-        assert key_token.build_binding(AccountId(account), Region(region), KeyId(key_id), version, usage) != bindings[0]
+        assert (
+            key_token.build_key_token_associated_data(AccountId(account), Region(region), KeyId(key_id), version, usage)
+            != bindings[0]
+        )
 
 
 @given(

@@ -26,7 +26,7 @@ from keystead.core.tokens.ciphertext_blob import CiphertextBlob
 from keystead.core.tokens.envelope import read_domain_key_id
 from keystead.errors import DropDenied, Refusal
 from keystead.host.config.schema import CoordinatorConfiguration, DeviceConfiguration
-from keystead.host.service_names import format_device_name
+from keystead.host.service_names import format_device_service_name
 from keystead.transport.monitoring import read_report
 from keystead.transport.unix import UnixNetwork
 from tests.acceptance.domain_operator import MODULES, DomainOperator
@@ -184,7 +184,7 @@ class Observations:
 
     def use_token(self, module: str, token: str) -> None:
         """Configure the token in which a module has its keys, for the next start of its device service."""
-        reconfigure(self._configuration(format_device_name(module)), DeviceConfiguration, token=token)
+        reconfigure(self._configuration(format_device_service_name(module)), DeviceConfiguration, token=token)
 
     def _configuration(self, role: str) -> Any:
         return self.service.data / "run" / f"{role}.toml"
@@ -252,7 +252,7 @@ def _rewrap(run: Observations) -> None:
     """Begin the rotation while the second module has lost its device, and give that back later."""
     lacking = MODULES[1]
     run.use_token(lacking, "lost")
-    run.restart(format_device_name(lacking))
+    run.restart(format_device_service_name(lacking))
     run.domain_operator.order(RotationAction.BEGIN)
     run.domain_operator.wait_for_stage("planned")
     run.domain_operator.wait_until(
@@ -311,7 +311,7 @@ def _restart_modules(run: Observations) -> None:
 def _keep_devices_busy(run: Observations) -> None:
     """One after the other, so that each module serves alone for a while."""
     for module in MODULES:
-        device = run.service.role(format_device_name(module))
+        device = run.service.role(format_device_service_name(module))
         device.suspend()
         try:
             run.observe(f"{module} busy")
@@ -325,7 +325,7 @@ def test_every_module_is_a_hardware_security_module(run: Observations) -> None:
     for moment in run.at.values():
         assert {member.name for member in moment.domain.members} == {*MODULES}
         assert all(
-            member.slot is RootSecretStorageKind.PKCS11 and member.device_key for member in moment.domain.members
+            member.slot is RootSecretStorageKind.PKCS11 and member.hsm_rsa_modulus for member in moment.domain.members
         )
 
 

@@ -18,7 +18,12 @@ from keystead.core.domain.change_request import (
 )
 from keystead.core.domain.state import DomainSettings, DomainState
 from keystead.core.protocols.coordination import RotationAction, RotationStatus, sign_rotation_command
-from keystead.core.protocols.module_session.messages import MakeOffer, OfferResponse, Propose, TokenResponse
+from keystead.core.protocols.module_session.messages import (
+    DomainTokenResponse,
+    MakeOffer,
+    Propose,
+    ProposedSealingKeyResponse,
+)
 from keystead.errors import KeysteadError
 from keystead.transport.clients.coordinator_client import fetch_rotation_status, send_rotation_command
 from keystead.transport.modules.module_client import ModuleClient
@@ -71,7 +76,7 @@ class Operators:
         answer = await client.control(
             Propose(approve_change(self._at, change or await self._drop(dropping), randomness))
         )
-        assert isinstance(answer, TokenResponse)
+        assert isinstance(answer, DomainTokenResponse)
         self._at.proposed.append(answer.token)
         await self._at.install(answer.token)
 
@@ -81,7 +86,7 @@ class Operators:
         offers = []
         for client in self._clients:
             answer = await client.control(MakeOffer(domain_key))
-            assert isinstance(answer, OfferResponse)
+            assert isinstance(answer, ProposedSealingKeyResponse)
             assert client.greeting is not None
             offers.append((client.greeting.module, answer.offer))
         return DropDomainKey(domain_key, tuple(offer for _, offer in sorted(offers)), ())
@@ -121,6 +126,6 @@ def approve_change(at: Installation, change: DomainChange, randomness: SeededRan
         for founder in at.founders
         if founder.name in GOVERNORS
     ]
-    return change_request.APPROVED_CODEC.encode(
+    return change_request.APPROVED_REQUEST_CODEC.encode(
         ApprovedRequest(request, tuple(sorted(signatures, key=lambda signature: signature.operator)))
     )

@@ -11,13 +11,13 @@ from dataclasses import dataclass
 from math import inf
 from typing import Any
 
-from keystead.bootstrap.supervisor.first_start import FoundingOperator, create_domain, propose_first_domain_key
+from keystead.bootstrap.supervisor.first_start import InitialOperator, create_domain, propose_first_domain_key
 from keystead.core.domain import change_request, domain_token
 from keystead.core.domain.state import Permission
 from keystead.core.format_level import MAX_SUPPORTED_FORMAT_LEVEL
 from keystead.core.keys.record import KeyChange
 from keystead.core.operations.table import REQUEST_QUOTAS
-from keystead.core.protocols.coordination import sign_submission
+from keystead.core.protocols.coordination import sign_install_token_request
 from keystead.core.request_ids import RequestIdGenerator
 from keystead.core.tokens.envelope import Envelope, SealedContentType
 from keystead.identifiers import AccountId, DomainId, Region
@@ -30,7 +30,7 @@ from keystead.primitives.openssh import OperatorKey, verify_sshsig
 from keystead.services.authentication.authenticator import Authenticator
 from keystead.services.authentication.credentials import CredentialStore
 from keystead.services.authentication.handover import IdentityStorePeerHandler
-from keystead.services.authentication.server import ClientConnection, SessionVoucherSource
+from keystead.services.authentication.server import ClientConnection, ModuleSessionProofKeySource
 from keystead.services.authentication.storage_requests import StorageAuthorizer
 from keystead.services.coordinator.installation.coordinator import Coordinator
 from keystead.services.coordinator.installation.installer import Installer
@@ -39,14 +39,14 @@ from keystead.services.coordinator.server import OperatorConnection, RequestHand
 from keystead.services.frontend.application import KmsApplication
 from keystead.services.frontend.health import HealthCheck
 from keystead.services.security_module.event_log import EventLog
-from keystead.services.security_module.module import OperatingSystemServices, SecurityModule
+from keystead.services.security_module.module import OperatingSystemInterfaces, SecurityModule
 from keystead.services.security_module.server import ModuleHandler
-from keystead.services.security_module.state.root_slot import FileRootSlot
+from keystead.services.security_module.state.root_slot import FileRootSecretStorage
 from keystead.services.security_module.state.store import open_state_store
 from keystead.transport.clients.authentication_client import AuthenticationClient
 from keystead.transport.clients.coordinator_client import install_domain_token
 from keystead.transport.clients.key_store_client import KeyStoreClient
-from keystead.transport.modules.connected_modules import DomainSession
+from keystead.transport.modules.connected_modules import SessionOnlyModuleConnections
 from keystead.transport.modules.module_client import ModuleClient
 from keystead.transport.modules.module_pool import ModulePool
 from keystead.transport.modules.session_keeper import OperatorIdentity
@@ -140,9 +140,9 @@ class _WatchedLog:
         self._log = log
         self._history = history
         self._loop = loop
-        self.newest = log.newest
+        self.get_newest_file_number = log.get_newest_file_number
         self.read = log.read
-        self.begin = log.begin
+        self.start_file = log.start_file
 
     def append(self, content: bytes) -> None:
         """Append, and record what was written."""
@@ -187,7 +187,7 @@ class Installation:
         self.front_door = FrontDoor(self.network)
         self._doors = {CRYPTOGRAPHY: self.front_door, OTHER_FRONT_END: FrontDoor(self.network)}
         self.founders = tuple(
-            FoundingOperator(name, OperatorKey.generate(SeededRandomness(seed, name), name), permissions)
+            InitialOperator(name, OperatorKey.generate(SeededRandomness(seed, name), name), permissions)
             for name, permissions in PERMISSIONS.items()
         )
         self.disks = {
@@ -347,7 +347,7 @@ class Installation:
         self.history.exposures.append(Exposure("network", message))
         return f"kind-{message[0]}" if message else "empty"
 
-    def founder(self, name: str) -> FoundingOperator:
+    def founder(self, name: str) -> InitialOperator:
         """Return a founder by name."""
         return next(founder for founder in self.founders if founder.name == name)
 
@@ -364,10 +364,10 @@ class Installation:
 
     async def _module(self, process: SimProcess, clock: SimClock, randomness: SeededRandomness) -> None:
         disk = PoweredDisk(self.disks[process.name], process)
-        state_store = open_state_store(FileRootSlot(disk, randomness), disk, randomness)
+        state_store = open_state_store(FileRootSecretStorage(disk, randomness), disk, randomness)
         event_log = EventLog(_RecordingLogSink(self.history, process.name), clock)
         log = _WatchedLog(self.logs[process.name], self.history, self.loop)
-        host = OperatingSystemServices(clock, randomness, log, process.kill)
+        host = OperatingSystemInterfaces(clock, randomness, log, process.kill)
         module = SecurityModule(state_store, lambda: self.pin, host, event_log)
         module.vault.permitted_level.raise_to(MAX_SUPPORTED_FORMAT_LEVEL)  # as a coordinator does
         module.resume()
@@ -408,24 +408,24 @@ class Installation:
     async def install(self, token: bytes) -> None:
         """Submit a token to the coordinator as alice, and return once it is installed."""
         alice = self.founders[0]
-        submission = sign_submission(token, alice.to_operator().id, alice.key)
+        submission = sign_install_token_request(token, alice.to_operator().id, alice.key)
         await install_domain_token(self.network.of(self.tools), COORDINATOR, submission)
 
     async def _authentication(self, process: SimProcess, clock: SimClock, randomness: SeededRandomness) -> None:
         view = self.view()
         network = self.network.of(process)
         modules = [module for group in _split_local_and_remote(process.name, MODULES) for module in group]
-        session = DomainSession(network, modules, self._identity(process.name), view, clock, randomness)
+        session = SessionOnlyModuleConnections(network, modules, self._identity(process.name), view, clock, randomness)
         credentials = CredentialStore(self.disks[AUTHENTICATION], randomness)
         authenticator = Authenticator(credentials, frozenset({REGION, OTHER_REGION}), randomness)
         storage = StorageAuthorizer(
             credentials,
             authenticator.signature_verifier,
-            lambda: credentials.without_identities.bucket_keys,
+            lambda: credentials.store_without_identities.bucket_keys,
             [REGION, OTHER_REGION],
             randomness,
         )
-        vouching = SessionVoucherSource({REGION: session, OTHER_REGION: session})
+        vouching = ModuleSessionProofKeySource({REGION: session, OTHER_REGION: session})
         founder = self.founder(process.name)
         handover = IdentityStorePeerHandler(credentials, lambda: view.state, founder.to_operator().id, founder.key)
         process.start(session.run())

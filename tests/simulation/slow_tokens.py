@@ -24,10 +24,10 @@ class SlowTokenRepository(TokenRepository):
         finally:
             await self._pause()
 
-    async def save_promise(self, token: bytes, member: ModuleId, promise: bytes) -> None:
+    async def save_install_promise(self, token: bytes, member: ModuleId, promise: bytes) -> None:
         """Store a promise."""
         await self._pause()
-        await self._repository.save_promise(token, member, promise)
+        await self._repository.save_install_promise(token, member, promise)
         await self._pause()
 
     async def save_installation(self, token: bytes, member: ModuleId, now: int) -> None:
@@ -42,16 +42,16 @@ class SlowTokenRepository(TokenRepository):
         await self._repository.set_stage(token, stage)
         await self._pause()
 
-    async def save_abandonment(self, token: bytes, approved: bytes) -> None:
+    async def save_abandonment_request(self, token: bytes, approved: bytes) -> None:
         """Store a request to abandon."""
         await self._pause()
-        await self._repository.save_abandonment(token, approved)
+        await self._repository.save_abandonment_request(token, approved)
         await self._pause()
 
-    async def save_release(self, token: bytes, member: ModuleId, release: bytes) -> None:
+    async def save_abandon_confirmation(self, token: bytes, member: ModuleId, release: bytes) -> None:
         """Store a release."""
         await self._pause()
-        await self._repository.save_release(token, member, release)
+        await self._repository.save_abandon_confirmation(token, member, release)
         await self._pause()
 
     async def mark_abandoned(self, token: bytes) -> None:

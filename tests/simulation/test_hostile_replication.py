@@ -93,8 +93,8 @@ def _with_other_material(regions: Regions, key: str) -> bytes:
 
 def _saying_something_else(regions: Regions, key: str) -> bytes:
     replication_message = replication_messages.MESSAGE_CODEC.decode(earlier(regions, key))
-    contents = replication_messages.CONTENTS_CODEC.decode(replication_message.contents)
-    changed = replication_messages.CONTENTS_CODEC.encode(
+    contents = replication_messages.MESSAGE_CONTENTS_CODEC.decode(replication_message.contents)
+    changed = replication_messages.MESSAGE_CONTENTS_CODEC.encode(
         replace(contents, shared=replace(contents.shared, usage="SIGN_VERIFY"))
     )
     return replication_messages.MESSAGE_CODEC.encode(replace(replication_message, contents=changed))
@@ -160,12 +160,12 @@ def test_invalid_material_from_another_domain_is_refused(
         regions.of[NEAR].domain.hosts[0].module,
     )
     with near.vault.decrypt_material(regions.of[NEAR].opened(key), 1) as material:
-        contents = replication_messages.CONTENTS_CODEC.decode(replication_message.contents)
+        contents = replication_messages.MESSAGE_CONTENTS_CODEC.decode(replication_message.contents)
         to = regions.of[FAR].domain.state.members
         forged = replication_messages.sign_message(contents, forge(material), to, near.identity.signing)
 
     def hostile(item: WorkItem) -> WorkItem:
-        asked = replication_messages.CONTENTS_CODEC.decode(
+        asked = replication_messages.MESSAGE_CONTENTS_CODEC.decode(
             replication_messages.MESSAGE_CODEC.decode(item.replication_message).contents
         )
         assert asked.request == contents.request

@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from keystead.core.domain.change_request import AddDomainKey
-from keystead.core.protocols.module_session.messages import Propose, TokenResponse
+from keystead.core.protocols.module_session.messages import DomainTokenResponse, Propose
 from tests.simulation.domain_change import approve_change
 from tests.simulation.installation import MODULES, Installation
 from tests.simulators.loop import simulate
@@ -27,7 +27,7 @@ def test_an_accepted_token_is_installed_after_the_operator_disconnects(moment: i
         client = at.client_of(MODULES[0])
         running = at.tools.start(client.run())
         answer = await client.control(Propose(approve_change(at, AddDomainKey(), SeededRandomness(moment, "operator"))))
-        assert isinstance(answer, TokenResponse)
+        assert isinstance(answer, DomainTokenResponse)
         at.network.delay = SLOW
         asking = asyncio.create_task(at.install(answer.token))
         await asyncio.sleep(moment * STEP)

@@ -8,7 +8,7 @@ from random import Random
 import pytest
 
 from keystead.core.keys.metadata import KeyMetadata
-from keystead.core.replication.message import CONTENTS_CODEC, MESSAGE_CODEC
+from keystead.core.replication.message import MESSAGE_CODEC, MESSAGE_CONTENTS_CODEC
 from keystead.core.replication.shared import get_primary_to_notify_of_deletion
 from keystead.identifiers import Region
 from tests.simulation.test_related_keys import ALL, SECRET, decrypts
@@ -175,7 +175,7 @@ def _is_forgotten(metadata: KeyMetadata) -> bool:
 def given_material(regions: Regions, before: Mapping[Region, int]) -> set[Region]:
     """Return the regions that were sent material since each region had written this many messages."""
     written = [MESSAGE_CODEC.decode(each) for name, one in regions.of.items() for each in one.written[before[name] :]]
-    return {CONTENTS_CODEC.decode(one.contents).addressee.region for one in written if one.packages}
+    return {MESSAGE_CONTENTS_CODEC.decode(one.contents).addressee.region for one in written if one.packages}
 
 
 def _random_event(regions: Regions, key: str, dice: Random, ends: int) -> None:

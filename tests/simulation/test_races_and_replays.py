@@ -13,7 +13,7 @@ import pytest
 from keystead.core.domain import domain_token, genesis, succession
 from keystead.core.domain.change_request import AbandonToken, AddDomainKey, DropDomainKey, RemoveMember, RetireDomainKey
 from keystead.core.domain.state import DomainState
-from keystead.core.domain.succession import VerifiedSuccessorToken
+from keystead.core.domain.succession import VerifiedNextToken
 from keystead.core.protocols.coordination import InstallTokenRequest
 from keystead.core.protocols.module_session import messages
 from keystead.core.protocols.module_session.messages import Request, Response
@@ -200,7 +200,7 @@ def opened(world: CoordinationWorld, host: ModuleHost) -> list[int]:
     state: DomainState = genesis.verify_genesis(world.domain.genesis)
     previous, found = state.domain, []
     for version, token in sorted(world.published.items()):
-        successor: VerifiedSuccessorToken = succession.verify_successor(state, previous, token, None)
+        successor: VerifiedNextToken = succession.verify_next_token(state, previous, token, None)
         state, previous = successor.state, successor.hash
         with suppress(Refusal):
             open_domain_keys(successor, host.module.identity.id, host.module.identity.sealing)

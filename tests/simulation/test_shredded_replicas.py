@@ -8,7 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from keystead.core.domain.change_request import AddDomainKey, DropDomainKey, RetireDomainKey
-from keystead.core.keys.receipt import RECEIPT_BODY_CODEC, ReceiptBody, build_receipt_body
+from keystead.core.keys.receipt import RECEIPT_BODY_CODEC, ShreddingReceiptBody, build_receipt_body
 from keystead.core.keys.record import KeyRecord, KeyTransaction
 from keystead.core.protocols.module_session.messages import ApplyReplicationResponse, ErrorResponse
 from keystead.errors import NotShredded
@@ -89,7 +89,7 @@ class Replica:
         response = self.description()
         return response["ShreddingStatus"], response.get("AwaitedRegion"), len(response["AwaitedDomainKeys"])
 
-    def receipt(self) -> ReceiptBody:
+    def receipt(self) -> ShreddingReceiptBody:
         """Return the receipt body that a member of the far region signs."""
         domain = self.far.domain
         return RECEIPT_BODY_CODEC.decode(build_receipt_body(self.far.opened(self.key), domain.state, domain.hash))

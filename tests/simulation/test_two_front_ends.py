@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 
 from keystead.identifiers import AccountId, root_arn
-from keystead.transport.modules.module_pool import ITEM_TIMEOUT_SECONDS
+from keystead.transport.modules.module_pool import WORK_ITEM_TIMEOUT_SECONDS
 from tests.simulation.client import Signer
 from tests.simulation.faults import DIRECTIONS
 from tests.simulation.front_door import FrontDoor
@@ -225,7 +225,7 @@ def test_every_module_accepts_the_proofs_of_every_authentication_service() -> No
         asking = ContinuousUse(on, on.first)
         for ended in ("authentication", "module-1", "authentication-2", "module-2"):
             at.roles[ended].process.kill()
-            await asyncio.sleep(ITEM_TIMEOUT_SECONDS + SECOND)
+            await asyncio.sleep(WORK_ITEM_TIMEOUT_SECONDS + SECOND)
             await at.start(ended)
             await asyncio.sleep(SECOND)
         assert set(asking.outcomes()) == {on.key}

@@ -194,7 +194,9 @@ class Attacker:
         for encoded, body in self.tokens.items():
             state = body.state
             for package in body.packages:
-                info = domain_token.build_package_info(state.domain_id, state.version, ModuleId(package.member))
+                info = domain_token.build_key_wrapping_hpke_info(
+                    state.domain_id, state.version, ModuleId(package.member)
+                )
                 for secret, key in self.sealing.items():
                     if self._is_new_attempt(encoded, package.member, secret):
                         try:
@@ -220,7 +222,7 @@ class Attacker:
         heads = set(self.heads.values())
         for token, metadata in product({token for _, token in self.records}, heads):
             for version in metadata.versions:
-                binding = key_token.build_binding(
+                binding = key_token.build_key_token_associated_data(
                     metadata.account, metadata.region, metadata.key_id, version.number, metadata.usage
                 )
                 self._open_token(token, metadata.key_id, binding)
@@ -243,7 +245,7 @@ class Attacker:
             if self._is_new_attempt(private, suspended.lock):
                 with (
                     suppress(FormatError, SealError),
-                    wrapping.unwrap_for_owner(private, suspended.lock, suspended.holder, check_once) as key,
+                    wrapping.unwrap_suspension_key(private, suspended.lock, suspended.holder, check_once) as key,
                 ):
                     self.keys.add(bytes(key.view))
         for key_id, binding, content in self.locked:
@@ -260,7 +262,7 @@ class Attacker:
                 if self._is_new_attempt(encoded, package.member, secret):
                     with suppress(SealError):
                         found = replication_message.decrypt_material(written, ModuleId(package.member), key)
-                        key_id = replication_message.CONTENTS_CODEC.decode(written.contents).key_id
+                        key_id = replication_message.MESSAGE_CONTENTS_CODEC.decode(written.contents).key_id
                         self.materials.setdefault(key_id, set()).update(bytes(material.view) for material in found)
 
     def _open_with_known_keys(self, sealed: bytes, kind: SealedContentType, binding: bytes) -> Iterator[bytes]:

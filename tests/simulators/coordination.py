@@ -10,8 +10,13 @@ from typing import TypeVar
 from keystead.core.domain.change_request import AddDomainKey, DomainChange
 from keystead.core.domain.installation import AcceptedToken, InstallationStage, TokenRepository, TokenSubmission
 from keystead.core.domain.state import DomainState
-from keystead.core.keys.repository import DomainKeyFence
-from keystead.core.protocols.coordination import DomainStatus, InstalledVersion, InstallTokenRequest, sign_submission
+from keystead.core.keys.repository import DomainKeyWriteFence
+from keystead.core.protocols.coordination import (
+    DomainStatus,
+    InstalledVersion,
+    InstallTokenRequest,
+    sign_install_token_request,
+)
 from keystead.identifiers import DomainKeyId, ModuleId
 from keystead.persistence.domain_directory import DomainDocuments
 from keystead.services.coordinator.installation.coordinator import Coordinator
@@ -31,7 +36,7 @@ from tests.simulators.simulated_host import MemoryDisk, SeededRandomness, SimPro
 T = TypeVar("T")
 
 
-class KillableRepositories(TokenRepository, DomainKeyFence):
+class KillableRepositories(TokenRepository, DomainKeyWriteFence):
     """The repositories as one coordinator sees them: each write takes time and may kill the process."""
 
     def __init__(self, world: "CoordinationWorld", process: SimProcess) -> None:
@@ -43,9 +48,9 @@ class KillableRepositories(TokenRepository, DomainKeyFence):
         """Store a submission."""
         await self._step(f"record {submission.decision.name}", lambda: self._tokens.save_submission(submission))
 
-    async def save_promise(self, token: bytes, member: ModuleId, promise: bytes) -> None:
+    async def save_install_promise(self, token: bytes, member: ModuleId, promise: bytes) -> None:
         """Store a promise."""
-        await self._step("save promise", lambda: self._tokens.save_promise(token, member, promise))
+        await self._step("save promise", lambda: self._tokens.save_install_promise(token, member, promise))
 
     async def save_installation(self, token: bytes, member: ModuleId, now: int) -> None:
         """Store an installation."""
@@ -55,13 +60,13 @@ class KillableRepositories(TokenRepository, DomainKeyFence):
         """Store a stage."""
         await self._step(f"set stage {stage.name}", lambda: self._tokens.set_stage(token, stage))
 
-    async def save_abandonment(self, token: bytes, approved: bytes) -> None:
+    async def save_abandonment_request(self, token: bytes, approved: bytes) -> None:
         """Store a request to abandon."""
-        await self._step("save abandonment", lambda: self._tokens.save_abandonment(token, approved))
+        await self._step("save abandonment", lambda: self._tokens.save_abandonment_request(token, approved))
 
-    async def save_release(self, token: bytes, member: ModuleId, release: bytes) -> None:
+    async def save_abandon_confirmation(self, token: bytes, member: ModuleId, release: bytes) -> None:
         """Store a release."""
-        await self._step("save release", lambda: self._tokens.save_release(token, member, release))
+        await self._step("save release", lambda: self._tokens.save_abandon_confirmation(token, member, release))
 
     async def mark_abandoned(self, token: bytes) -> None:
         """Mark a token as abandoned."""
@@ -191,7 +196,7 @@ class CoordinationWorld:
         current = self.hosts[0].module.membership.installed_domain
         self.domain.founded = current.state, current.hash
         token = self.domain.propose(change or AddDomainKey())
-        return sign_submission(token, self.domain.operators[by].id, self.domain.keys[by])
+        return sign_install_token_request(token, self.domain.operators[by].id, self.domain.keys[by])
 
     async def install(self, request: InstallTokenRequest, at: str = "coordinator") -> InstalledVersion:
         """Return once the token is installed everywhere."""

@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 
 from keystead.core.domain.change_request import AddDomainKey, DomainChange, DropDomainKey, RetireDomainKey
 from keystead.core.keys.record import KeyRecord, apply_key_change
-from keystead.core.protocols.aws_json.extension import DESCRIBE_SHREDDING, SHRED_KEY
+from keystead.core.protocols.aws_json.extension import DESCRIBE_SHREDDING_OPERATION, SHRED_KEY_OPERATION
 from keystead.core.protocols.module_session.work import WorkItemResult
 from keystead.identifiers import DomainKeyId, KeyId
 from tests.simulators.attacker import Attacker
@@ -50,12 +50,12 @@ class CopiedDomain:
 
     def shred(self) -> None:
         """Shred the first key."""
-        assert self.execute(SHRED_KEY, self.closed)["ShreddingStatus"] == "SHRED_PENDING"
+        assert self.execute(SHRED_KEY_OPERATION, self.closed)["ShreddingStatus"] == "SHRED_PENDING"
         self.marked = True
 
     def status(self) -> str:
         """Return the shredding status of the first key."""
-        return self.execute(DESCRIBE_SHREDDING, self.closed)["ShreddingStatus"]
+        return self.execute(DESCRIBE_SHREDDING_OPERATION, self.closed)["ShreddingStatus"]
 
     def encrypted(self, key: KeyId) -> bytes:
         """Return a ciphertext under a key."""

@@ -8,7 +8,7 @@ from keystead.core.domain.quorum import OperatorThreshold, QuorumRules
 from keystead.core.domain.state import DomainState, Operator, Permission, derive_operator_id
 from keystead.core.protocols.introductions import (
     DATABASE_CLIENT_USER,
-    INTRODUCTION_CODEC,
+    HOST_ANNOUNCEMENT_CODEC,
     SERVER_CERTIFICATE_COMMON_NAME,
     DatabaseHostAnnouncement,
 )
@@ -34,7 +34,9 @@ class SimulatedHost:
 
     def signed(self, key: OperatorKey | None = None, **changed: Any) -> bytes:
         """Return the host's signed introduction, optionally with changed fields or another key."""
-        return INTRODUCTION_CODEC.encode(replace(self.introduction, **changed), (key or self.coordinator).sign_ed25519)
+        return HOST_ANNOUNCEMENT_CODEC.encode(
+            replace(self.introduction, **changed), (key or self.coordinator).sign_ed25519
+        )
 
 
 def make_domain_state(*hosts: SimulatedHost) -> DomainState:

@@ -15,8 +15,8 @@ from keystead.services.device.pin import PinFile
 from keystead.services.device.server import DeviceConnection
 from keystead.services.device.token import Pkcs11Token
 from keystead.services.security_module.device import Hsm
-from keystead.services.security_module.state.device_slot import DeviceRootSlot
-from keystead.services.security_module.state.root_slot import RootSlot
+from keystead.services.security_module.state.device_slot import DeviceRootSecretStorage
+from keystead.services.security_module.state.root_slot import RootSecretStorage
 from tests.simulators.modules import ModuleDomain, ModuleHost
 from tests.simulators.simulated_host import MemoryDisk, SeededRandomness
 from tests.simulators.soft_hsm import PASSWORD
@@ -61,7 +61,7 @@ class DeviceHost(ModuleHost):
 
     domain: "DeviceDomain"
 
-    def root_slot(self) -> RootSlot:
+    def root_slot(self) -> RootSecretStorage:
         """Return the root slot in the module's device."""
         if self.name in self.domain.in_memory:
             return super().root_slot()
@@ -72,7 +72,7 @@ class DeviceHost(ModuleHost):
             token = Pkcs11Token(self.domain.library, self.name, pin_file, self.name.encode())
             self.device = DirectDevice(token, DomainTracker(self.published))
         self.device.close()
-        return DeviceRootSlot(Hsm(self.device))
+        return DeviceRootSecretStorage(Hsm(self.device))
 
     def published(self) -> DomainDirectory:
         """Return the documents of the domain, verified."""

@@ -14,9 +14,9 @@ from keystead.core.operations.table import OPERATIONS
 from keystead.core.ports import Channel, ChannelHandler
 from keystead.core.protocols.authentication import AuthenticatedRequest
 from keystead.core.protocols.aws_json.decoding import decode_request
-from keystead.core.protocols.aws_json.extension import COUNT_EVENTS, LOOKUP_EVENTS
-from keystead.core.protocols.event_counts import COUNTS_CODEC, TrailCounts
-from keystead.core.protocols.event_lookup import RESPONSE_CODEC, TrailEvents
+from keystead.core.protocols.aws_json.extension import COUNT_EVENTS_OPERATION, LOOKUP_EVENTS_OPERATION
+from keystead.core.protocols.event_counts import COUNTS_CODEC, AuditTrailCounts
+from keystead.core.protocols.event_lookup import RESPONSE_CODEC, AuditTrailEvents
 from keystead.errors import FormatError, PeerUnavailable
 from keystead.identifiers import AccountId, KeyId, root_arn
 from keystead.key_requests.admission import AdmittedRequest
@@ -48,9 +48,9 @@ class EventLookupHost:
         self.down: set[str] = set()
         """Addresses that refuse connections."""
         self.retention = _UNLIMITED_RETENTION
-        self.tamper: Callable[[TrailEvents], TrailEvents] = lambda answer: answer
+        self.tamper: Callable[[AuditTrailEvents], AuditTrailEvents] = lambda answer: answer
         """Alters the responses, as a compromised event reader would."""
-        self.tamper_with_counts: Callable[[TrailCounts], TrailCounts] = lambda counts: counts
+        self.tamper_with_counts: Callable[[AuditTrailCounts], AuditTrailCounts] = lambda counts: counts
         self.reports: list[tuple[str, dict[str, Any]]] = []
         self.refused: list[str] = []
         self.start_reader()
@@ -127,7 +127,7 @@ class EventLookupHost:
         return {"error": outcome.code} if outcome.code else json.decode(bytes(outcome.body) or b"{}")
 
     def permit(
-        self, account: AccountId = ACCOUNT, action: str = LOOKUP_EVENTS, **members: Any
+        self, account: AccountId = ACCOUNT, action: str = LOOKUP_EVENTS_OPERATION, **members: Any
     ) -> tuple[AdmittedRequest, ExecutedRequest]:
         """Have a module authorize a customer's request for events."""
         body, front_end = json.encode(members), self.front_ends[0]
@@ -136,12 +136,14 @@ class EventLookupHost:
         authenticated = AuthenticatedRequest(b"", b"", account, REGION)
         return AdmittedRequest(operation, body, decode_request(action, body), authenticated), ExecutedRequest(outcome)
 
-    async def events(self, account: AccountId = ACCOUNT, action: str = LOOKUP_EVENTS, **members: Any) -> dict[str, Any]:
+    async def events(
+        self, account: AccountId = ACCOUNT, action: str = LOOKUP_EVENTS_OPERATION, **members: Any
+    ) -> dict[str, Any]:
         """Return the response that the customer receives."""
         admitted, executed = self.permit(account, action, **members)
         for address in self.reader.add_new_modules():
             await self.reader.catch_up(address)
-        stage = self.lookup if action == LOOKUP_EVENTS else self.counting
+        stage = self.lookup if action == LOOKUP_EVENTS_OPERATION else self.counting
         outcome = (await stage.complete(admitted, executed)).outcome
         assert not outcome.code, outcome.code
         answer: dict[str, Any] = json.decode(outcome.body)
@@ -153,12 +155,12 @@ class EventLookupHost:
 
     def count(self, account: AccountId = ACCOUNT, **members: Any) -> dict[str, Any]:
         """Call CountEvents from outside an event loop."""
-        return asyncio.run(self.events(account, COUNT_EVENTS, **members))
+        return asyncio.run(self.events(account, COUNT_EVENTS_OPERATION, **members))
 
     def names(self, account: AccountId = ACCOUNT, **members: Any) -> list[str]:
         """Return the event names, newest first, except those of LookupEvents itself."""
         found = [event["EventName"] for event in self.look_up(account, **members)["Events"]]
-        return [name for name in found if name != LOOKUP_EVENTS]
+        return [name for name in found if name != LOOKUP_EVENTS_OPERATION]
 
     @contextmanager
     def without(self, *addresses: str) -> Iterator[None]:

@@ -13,7 +13,7 @@ from math import inf
 
 import msgspec
 
-from keystead.core.audit.blocks import DIGEST_BYTES, LENGTH_PREFIX_BYTES, TAG_BYTES
+from keystead.core.audit.blocks import DIGEST_BYTES, LENGTH_PREFIX_BYTES, MAC_TAG_BYTES
 from keystead.core.request_ids import format_request_id
 
 _RECORD_BLOCK_TAG = 6
@@ -156,7 +156,7 @@ class History:
 
     def record_audit_block(self, block: bytes, at: float) -> None:
         """Add the audit records in a block of an audit trail."""
-        kind, *fields = msgspec.msgpack.decode(block[LENGTH_PREFIX_BYTES : -TAG_BYTES - DIGEST_BYTES])
+        kind, *fields = msgspec.msgpack.decode(block[LENGTH_PREFIX_BYTES : -MAC_TAG_BYTES - DIGEST_BYTES])
         self.audit = self.audit or []
         if kind == _RECORD_BLOCK_TAG:
             uses = [use for account in fields[0] for use in msgspec.msgpack.decode(account)[-1]]

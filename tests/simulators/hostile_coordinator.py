@@ -10,17 +10,17 @@ from itertools import product
 
 from keystead.core.domain import succession
 from keystead.core.domain.change_request import (
-    APPROVED_CODEC,
+    APPROVED_REQUEST_CODEC,
     AbandonToken,
     AddDomainKey,
     ApprovedRequest,
     DomainChange,
     RemoveMember,
 )
-from keystead.core.domain.promise import get_members_that_must_promise
-from keystead.core.domain.release import AbandonmentProof, get_possible_installers
-from keystead.core.domain.state import DomainState, HolderStatus
-from keystead.core.domain.succession import VerifiedSuccessorToken
+from keystead.core.domain.promise import get_members_that_must_promise_install
+from keystead.core.domain.release import AbandonmentProof, get_modules_that_could_install
+from keystead.core.domain.state import DomainState, SealingKeyStatus
+from keystead.core.domain.succession import VerifiedNextToken
 from keystead.core.protocols.module_session import messages
 from keystead.core.protocols.module_session.messages import Request, Response
 from keystead.errors import Refusal
@@ -39,7 +39,7 @@ class TokenHistory:
     """One token, with every statement that was made about it."""
 
     token: bytes
-    successor: VerifiedSuccessorToken
+    successor: VerifiedNextToken
     predecessor: DomainState
     predecessor_hash: bytes
     promises: dict[ModuleId, bytes] = field(default_factory=dict)
@@ -92,7 +92,7 @@ class AdversarialDomain:
     def offer(self, host: ModuleHost, dropping: bytes = b"") -> bytes | None:
         """Return a module's offer for a token that drops this domain key, or None if it makes none."""
         answer = self.call(host, messages.MakeOffer(dropping))
-        return answer.offer if isinstance(answer, messages.OfferResponse) else None
+        return answer.offer if isinstance(answer, messages.ProposedSealingKeyResponse) else None
 
     def call(self, host: ModuleHost, request: Request) -> Response | None:
         """Return the response, or None if the power was cut and the module restarted."""
@@ -109,11 +109,11 @@ class AdversarialDomain:
         self.domain.founded = current.state, current.hash
         approved = self.domain.approved(change)
         answer = self.call(host, messages.Propose(approved if asked else _strip_signatures(approved)))
-        if not isinstance(answer, messages.TokenResponse):
+        if not isinstance(answer, messages.DomainTokenResponse):
             return None
         if not asked:
             raise InvariantViolated("a module created a token that no quorum approved")
-        successor = succession.verify_successor(current.state, current.hash, answer.token, None)
+        successor = succession.verify_next_token(current.state, current.hash, answer.token, None)
         token_history = TokenHistory(answer.token, successor, current.state, current.hash)
         self.tokens.append(token_history)
         return token_history
@@ -123,10 +123,10 @@ class AdversarialDomain:
     ) -> bool:
         """Request a promise, and keep it."""
         answer = self.call(host, messages.PromiseSuccessor(token_history.token, abandonment_proof))
-        if isinstance(answer, messages.PromiseResponse):
+        if isinstance(answer, messages.InstallPromiseResponse):
             token_history.promises[host.module.identity.id] = answer.promise
             self.observed_actions.add("switch" if abandonment_proof else "promise")
-        return isinstance(answer, messages.PromiseResponse)
+        return isinstance(answer, messages.InstallPromiseResponse)
 
     def abandon(self, token_history: TokenHistory, lost: tuple[ModuleId, ...] | None = None) -> bytes:
         """Return a quorum's request to abandon a token; by default it declares the destroyed module lost."""
@@ -140,10 +140,10 @@ class AdversarialDomain:
     def release(self, host: ModuleHost, token_history: TokenHistory, request: bytes) -> bool:
         """Request a release, and keep it."""
         answer = self.call(host, messages.ReleaseSuccessor(request))
-        if isinstance(answer, messages.ReleaseResponse):
+        if isinstance(answer, messages.AbandonConfirmationResponse):
             token_history.releases[request][host.module.identity.id] = answer.release
             self.observed_actions.add("release")
-        return isinstance(answer, messages.ReleaseResponse)
+        return isinstance(answer, messages.AbandonConfirmationResponse)
 
     def install(self, host: ModuleHost, token_history: TokenHistory) -> bool:
         """Send a module all promises for a token, and another module's statement that it has installed it.
@@ -172,14 +172,14 @@ class AdversarialDomain:
             messages.PromiseSuccessor(altered),
             messages.Ingest(altered, tuple(token_history.promises.values())),
         ):
-            if isinstance(self.call(host, request), messages.PromiseResponse | messages.InstallationResponse):
+            if isinstance(self.call(host, request), messages.InstallPromiseResponse | messages.InstallationResponse):
                 raise InvariantViolated(f"{host.name} accepted an altered token")
 
     def export_random_key(self, host: ModuleHost, token_history: TokenHistory) -> bool:
         """Ask a module for a token's keys, for each module that has installed it; return whether it sent any."""
         for module, statement in token_history.statements.items():
             answer = self.call(host, messages.ExportRandomKey(statement))
-            if isinstance(answer, messages.ExportedRandomKey):
+            if isinstance(answer, messages.ExportedTokenKeyResponse):
                 token_history.imported_random_key[module].add(answer.sealed)
                 self.observed_actions.add("hand-over")
         return bool(token_history.imported_random_key)
@@ -193,7 +193,7 @@ class AdversarialDomain:
 
     def _may_receive_token(self, host: ModuleHost, token_history: TokenHistory) -> bool:
         """Whether a module may receive a token: always if it can abandon it, otherwise once no module will."""
-        ids = get_possible_installers(token_history.predecessor, token_history.successor)
+        ids = get_modules_that_could_install(token_history.predecessor, token_history.successor)
         if (
             host.module.identity.id in ids
             or token_history.successor.state.active_member_ids <= token_history.statements.keys()
@@ -214,7 +214,7 @@ class AdversarialDomain:
 
     def abandonment_proofs(self, host: ModuleHost) -> list[AbandonmentProof]:
         """Return every proof that the token which a module promised was abandoned."""
-        promised = host.module.membership.promised_hash
+        promised = host.module.membership.promised_token_hash
         return [
             AbandonmentProof(token_history.token, request, tuple(token_history.releases[request].values()))
             for token_history, request in self.requests
@@ -265,8 +265,12 @@ class AdversarialDomain:
         ]
         state = max(states, key=lambda one: one.version)
         for host, dropped in product(self.living, state.dropped):
-            holders = [one for one in state.list_holders(DomainKeyId(dropped.id)) if one.module == host.member.id]
-            if all(one.fate in {HolderStatus.RENEWED, HolderStatus.DESTROYED} for one in holders):
+            holders = [
+                one
+                for one in state.list_sealing_keys_for_domain_key(DomainKeyId(dropped.id))
+                if one.module == host.member.id
+            ]
+            if all(one.fate in {SealingKeyStatus.RENEWED, SealingKeyStatus.DESTROYED} for one in holders):
                 self._check_key_is_gone(host, dropped.id)
 
     def _check_key_is_gone(self, host: ModuleHost, dropped: bytes) -> None:
@@ -305,7 +309,7 @@ class AdversarialDomain:
             raise InvariantViolated("no member can create a token any more")
         self._abandon_other_tokens(last)
         for host in self.living:
-            if host.module.identity.id in get_members_that_must_promise(last.predecessor, last.successor):
+            if host.module.identity.id in get_members_that_must_promise_install(last.predecessor, last.successor):
                 abandonment_proof = next(iter(self._list_final_proofs(host)), None)
                 if not self.promise(host, last, abandonment_proof):
                     raise InvariantViolated(f"{host.name} cannot make a promise any more")
@@ -325,7 +329,7 @@ class AdversarialDomain:
 
     def _abandon_other_tokens(self, last: TokenHistory) -> None:
         """Have a quorum abandon every promised token but the last."""
-        bound = {host.module.membership.promised_hash for host in self.living} - {None}
+        bound = {host.module.membership.promised_token_hash for host in self.living} - {None}
         self._final.clear()
         for token_history in [one for one in self.tokens if one.successor.hash in bound]:
             if token_history.predecessor_hash != last.predecessor_hash:
@@ -341,7 +345,7 @@ class AdversarialDomain:
                     raise InvariantViolated(f"{host.name} cannot release its promise")
 
     def _list_possible_installers(self, token_history: TokenHistory) -> list[ModuleHost]:
-        ids = get_possible_installers(token_history.predecessor, token_history.successor)
+        ids = get_modules_that_could_install(token_history.predecessor, token_history.successor)
         return [host for host in self.living if host.module.identity.id in ids]
 
     def _choose_last_change(self, leader: ModuleHost) -> DomainChange:
@@ -387,4 +391,4 @@ class AdversarialDomain:
 
 
 def _strip_signatures(approved: bytes) -> bytes:
-    return APPROVED_CODEC.encode(ApprovedRequest(APPROVED_CODEC.decode(approved).request, ()))
+    return APPROVED_REQUEST_CODEC.encode(ApprovedRequest(APPROVED_REQUEST_CODEC.decode(approved).request, ()))

@@ -15,7 +15,7 @@ from botocore.config import Config
 from keystead.core.identities.principals import find_identity
 from keystead.core.identities.session import StsSession
 from keystead.core.protocols import authentication
-from keystead.core.protocols.aws_query.decoding import API_VERSIONS, IAM, STS
+from keystead.core.protocols.aws_query.decoding import API_VERSIONS, IAM_SERVICE_NAME, STS_SERVICE_NAME
 from keystead.identifiers import AccountId, Region
 from keystead.primitives.digest import sha256
 from keystead.services.authentication.audit_trail import ChangeRecorder
@@ -115,7 +115,7 @@ class IdentityClients:
         identity_request = authentication.IdentityRequest(1, received, body)
         answer = asyncio.run(self.requests.handle(identity_request, int(sent.timestamp()) * 1000))
         form = parse_qs(body.decode())
-        service = IAM if form["Version"] == [API_VERSIONS[IAM]] else STS
+        service = IAM_SERVICE_NAME if form["Version"] == [API_VERSIONS[IAM_SERVICE_NAME]] else STS_SERVICE_NAME
         check_response(service, *form["Action"], answer.status, answer.body)
         return AWSResponse(request.url, answer.status, {"content-type": "text/xml"}, _Body(answer.body))
 

@@ -14,7 +14,7 @@ from keystead.host.service_names import AUTHENTICATION, OPERATOR_KEY_FILE
 from keystead.host.system import HostDisk, HostLog
 from keystead.identifiers import AccountId
 from keystead.primitives.randomness import SystemRandomness
-from keystead.services.authentication.audit_trail import ChangeRecorder, IdentityTrail
+from keystead.services.authentication.audit_trail import ChangeRecorder, IdentityAuditTrail
 from keystead.services.authentication.changes import lock_for_change
 from keystead.services.authentication.credentials import CredentialStore
 from tests.simulators.parties import person
@@ -25,10 +25,10 @@ KEY = SERVICE.key
 AUDIT_EVENT = build_host_event(bytes(16), "ada", "principal-put", SERVICE.operator.id)
 
 
-def make_memory_trail(log: MemoryLog | None = None) -> IdentityTrail:
+def make_memory_trail(log: MemoryLog | None = None) -> IdentityAuditTrail:
     """Return an audit trail in memory."""
     disk = MemoryDisk(SeededRandomness(1, "trail"))
-    return IdentityTrail(lambda: disk, log or MemoryLog(), KEY, SettableClock(), lambda: HISTORY_FORMAT_LEVEL)
+    return IdentityAuditTrail(lambda: disk, log or MemoryLog(), KEY, SettableClock(), lambda: HISTORY_FORMAT_LEVEL)
 
 
 def initialize_authentication(data: Path, account: AccountId) -> tuple[str, str]:
@@ -53,7 +53,7 @@ def change_identity_store(folder: Path, repository: str) -> Iterator[CredentialS
 def read_audit_trail(log: AppendOnlyLog) -> tuple[TrailReader, list[AuditEntry]]:
     """Return the reader, positioned at the end, and all entries of an audit trail; the reader's errors propagate."""
     reader, entries = TrailReader(), []
-    for part in range(1, log.newest() + 1):
+    for part in range(1, log.get_newest_file_number() + 1):
         entries += reader.read(log.read(part))
     return reader, entries
 

@@ -39,7 +39,7 @@ class MemoryTokenRepository(TokenRepository):
             )
         self.submissions[token_hash] = submission
 
-    async def save_promise(self, token: bytes, member: ModuleId, promise: bytes) -> None:
+    async def save_install_promise(self, token: bytes, member: ModuleId, promise: bytes) -> None:
         """Store a member's promise."""
         stored = self._accepted[token]
         self._accepted[token] = replace(stored, promises=dict(stored.promises) | {member: promise})
@@ -54,14 +54,14 @@ class MemoryTokenRepository(TokenRepository):
         if self._accepted[token].stage is not InstallationStage.INSTALLED:
             self._accepted[token] = replace(self._accepted[token], stage=stage)
 
-    async def save_abandonment(self, token: bytes, approved: bytes) -> None:
+    async def save_abandonment_request(self, token: bytes, approved: bytes) -> None:
         """Store that a quorum abandons a token."""
         stored = self._accepted[token]
         releases = stored.releases if stored.abandonment == approved else {}
         self._accepted[token] = replace(stored, abandonment=approved, releases=dict(releases))
         await self.set_stage(token, InstallationStage.ABANDONING)
 
-    async def save_release(self, token: bytes, member: ModuleId, release: bytes) -> None:
+    async def save_abandon_confirmation(self, token: bytes, member: ModuleId, release: bytes) -> None:
         """Store a module's release."""
         stored = self._accepted[token]
         self._accepted[token] = replace(stored, releases={member: release} | dict(stored.releases))

@@ -13,7 +13,7 @@ from keystead.core.domain_key_rotation.repository import (
     RewrapResult,
     RewrapWriter,
 )
-from keystead.core.keys.kmip import format_object_entry
+from keystead.core.keys.kmip import format_owner_index_entry
 from keystead.core.keys.record import (
     ALIASES_ATTACHMENT,
     GRANTS_ATTACHMENT,
@@ -27,7 +27,7 @@ from keystead.core.keys.record import (
     KeyTransaction,
     apply_key_change,
 )
-from keystead.core.keys.repository import DomainKeyFence, KeyReader, KeyWriter, SealedMetadataReader
+from keystead.core.keys.repository import DomainKeyWriteFence, KeyReader, KeyWriter, SealedMetadataReader
 from keystead.core.operations.access.grant_index import list_retiring_principals
 from keystead.core.protocols.module_session.rewrapping import WrappedKeyRecord
 from keystead.errors import ConflictError, DuplicateError, FencedError, QuotaExceeded
@@ -56,7 +56,7 @@ class _State:
 
 
 class MemoryKeyRepository(
-    KeyReader, SealedMetadataReader, KeyWriter, DomainKeyFence, RemainingKeysReader, RewrapWriter
+    KeyReader, SealedMetadataReader, KeyWriter, DomainKeyWriteFence, RemainingKeysReader, RewrapWriter
 ):
     """Implements every port of the key repository. Owned by one event loop."""
 
@@ -122,7 +122,7 @@ class MemoryKeyRepository(
         ids = sorted(
             key_id
             for place, key_id in self._state.aliases.items()
-            if place == ((account, region), format_object_entry(owner, key_id)) and key_id > after
+            if place == ((account, region), format_owner_index_entry(owner, key_id)) and key_id > after
         )
         return [_trim_for_listing(self._state.keys[key_id][1], KMIP_ATTRIBUTES_ATTACHMENT) for key_id in ids[:limit]]
 

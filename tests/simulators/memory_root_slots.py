@@ -5,9 +5,9 @@ from functools import partial
 from keystead.core.ports import Buffer, Channel, ChannelHandler
 from keystead.services.security_module.event_log import EventLog
 from keystead.services.security_module.state.escrow import EscrowClient, EscrowConnection, RootSecretEscrow
-from keystead.services.security_module.state.memory_slot import MemoryRootSlot
+from keystead.services.security_module.state.memory_slot import MemoryRootSecretStorage
 from keystead.services.security_module.state.module_file import can_open, read_generation
-from keystead.services.security_module.state.root_slot import RootSlot
+from keystead.services.security_module.state.root_slot import RootSecretStorage
 from tests.simulators.modules import ModuleDomain, ModuleHost
 from tests.simulators.simulated_host import SeededRandomness
 
@@ -47,10 +47,12 @@ class MemorySlotHost(ModuleHost):
                     other.deposit(self.name)
         super().start()
 
-    def root_slot(self) -> RootSlot:
+    def root_slot(self) -> RootSecretStorage:
         """Return the root slot, restored from every other module."""
         fits = partial(can_open, self.disk)
-        self.slot = MemoryRootSlot(self.name.encode().ljust(16), read_generation(self.disk), fits, self.randomness)
+        self.slot = MemoryRootSecretStorage(
+            self.name.encode().ljust(16), read_generation(self.disk), fits, self.randomness
+        )
         self.deposits: dict[str, EscrowClient] = {}
         self.slot.on_change = self.synchronize_deposits
         for name in self.domain.keepers:

@@ -28,7 +28,7 @@ class MemoryRotationRepository(RotationRepository):
     async def begin(self, rotation: Rotation) -> None:
         """Store a new rotation."""
         last = self._rotations[-1] if self._rotations else None
-        if last is not None and (last.is_open or last.number >= rotation.number):
+        if last is not None and (last.is_unfinished or last.number >= rotation.number):
             raise ConflictError("another rotation was begun")
         self._rotations.append(rotation)
 

@@ -46,8 +46,8 @@ from keystead.core.protocols.module_session.work import (
     RequestFrame,
     WorkItem,
     WorkItemResult,
-    decode_outcomes,
-    encode_work,
+    decode_response_frame,
+    encode_request_frame,
     pack_requests_into_frame,
 )
 from keystead.core.protocols.proof import PROOF_LIFETIME_MS, Claims, derive_proof_key
@@ -59,9 +59,9 @@ from keystead.primitives.hpke import RecipientKey
 from keystead.primitives.openssh import OperatorKey
 from keystead.primitives.signatures import IdentityPublicKey
 from keystead.services.security_module.event_log import EventLog
-from keystead.services.security_module.module import OperatingSystemServices, SecurityModule, TrustAnchors
+from keystead.services.security_module.module import OperatingSystemInterfaces, SecurityModule, TrustAnchors
 from keystead.services.security_module.server import ModuleHandler
-from keystead.services.security_module.state.root_slot import FileRootSlot, RootSlot
+from keystead.services.security_module.state.root_slot import FileRootSecretStorage, RootSecretStorage
 from keystead.services.security_module.state.store import open_state_store
 from tests.simulators.policies import policy_allowing_shredding
 from tests.simulators.proofs import ClaimsProver, list_existing_principals
@@ -94,18 +94,20 @@ class PinnedDomains:
 
     domain: "ModuleDomain"
 
-    def state(self, region: Region) -> DomainState | None:
+    def get_domain_state(self, region: Region) -> DomainState | None:
         """Return the newest state of the domain pinned for a region."""
         return self.domain.others[region].state if region in self.domain.others else None
 
-    def excludes(self, region: Region) -> bool:
+    def is_region_untrusted(self, region: Region) -> bool:
         """Whether no domain is pinned for a region."""
         return region not in self.domain.others
 
 
 def publish(disk: Disk, version: int, token: bytes, promises: Iterable[bytes]) -> None:
     """Publish an installed token with its promises."""
-    DomainDocuments(disk).publish(version, token, {ModuleId(promise.CODEC.decode(one).member): one for one in promises})
+    DomainDocuments(disk).publish_installed_token(
+        version, token, {ModuleId(promise.CODEC.decode(one).member): one for one in promises}
+    )
 
 
 class ModuleHost:
@@ -132,16 +134,16 @@ class ModuleHost:
         self.module = SecurityModule(
             state_store,
             lambda: self.pinned,
-            OperatingSystemServices(clock, self.randomness, self.log, self.halt),
+            OperatingSystemInterfaces(clock, self.randomness, self.log, self.halt),
             EventLog(self.event_log, clock),
             trust_anchors=TrustAnchors(partners=PinnedDomains(self.domain)),
         )
         self.module.vault.permitted_level.raise_to(self.level)
         self.module.resume()
 
-    def root_slot(self) -> RootSlot:
+    def root_slot(self) -> RootSecretStorage:
         """Return the root slot with the module's root secrets."""
-        return FileRootSlot(self.disk, self.randomness)
+        return FileRootSecretStorage(self.disk, self.randomness)
 
     def halt(self) -> None:
         """Called by the module when it cannot continue."""
@@ -327,12 +329,12 @@ class ModuleDomain:
             change_request.sign_request(request, self.operators[name].id, self.keys[name])
             for name in signers or ("officer",)
         ]
-        return change_request.APPROVED_CODEC.encode(ApprovedRequest(request, tuple(signatures)))
+        return change_request.APPROVED_REQUEST_CODEC.encode(ApprovedRequest(request, tuple(signatures)))
 
     def propose(self, change: DomainChange) -> bytes:
         """Return the token that the first module makes for a change."""
         answer = self.hosts[0].call(messages.Propose(self.approved(change)))
-        assert isinstance(answer, messages.TokenResponse), answer
+        assert isinstance(answer, messages.DomainTokenResponse), answer
         return answer.token
 
     def promises(self, token: bytes) -> tuple[bytes, ...]:
@@ -342,7 +344,7 @@ class ModuleDomain:
             if host.name in self.recovery:
                 continue
             answer = host.call(messages.PromiseSuccessor(token))
-            assert isinstance(answer, messages.PromiseResponse), answer
+            assert isinstance(answer, messages.InstallPromiseResponse), answer
             given.append(answer.promise)
         return tuple(given)
 
@@ -352,7 +354,7 @@ class ModuleDomain:
         for host in self.hosts:
             answer = host.call(messages.Ingest(token, promises))
             assert isinstance(answer, messages.InstallationResponse), answer
-        successor = succession.verify_successor(self.state, self.hash, token, None)
+        successor = succession.verify_next_token(self.state, self.hash, token, None)
         self.founded = successor.state, successor.hash
         self.tokens.append(token)
         self.promised.append(promises)
@@ -373,7 +375,7 @@ class ModuleDomain:
         made = {}
         for host in self.hosts:
             answer = host.call(messages.MakeOffer(dropping))
-            assert isinstance(answer, messages.OfferResponse), answer
+            assert isinstance(answer, messages.ProposedSealingKeyResponse), answer
             made[host.module.identity.id] = answer.offer
         return tuple(offer for _, offer in sorted(made.items()))
 
@@ -468,9 +470,9 @@ class FrontEnd:
         """Return the outcomes of a frame of these items; changes are applied."""
         made_by = self.voucher.operator_key_token if voucher is None else voucher
         work = pack_requests_into_frame([(item, made_by) for item in items])
-        answer = self.peer.exchange(self.peer.connection.seal(encode_work(work)))
+        answer = self.peer.exchange(self.peer.connection.seal(encode_request_frame(work)))
         assert isinstance(answer, bytes), answer
-        outcomes = decode_outcomes(answer).outcomes
+        outcomes = decode_response_frame(answer).outcomes
         for outcome in outcomes:
             if outcome.change is not None:
                 self.apply(outcome.change)
@@ -478,7 +480,7 @@ class FrontEnd:
 
     def show(self, *heads: bytes) -> None:
         """Notify the module of the metadata records that were written."""
-        content = encode_work(RequestFrame((), tuple([KeyRecord(head, {}, {}) for head in heads]), ()))
+        content = encode_request_frame(RequestFrame((), tuple([KeyRecord(head, {}, {}) for head in heads]), ()))
         assert isinstance(self.peer.exchange(self.peer.connection.seal(content)), bytes)
 
     def apply(self, change: KeyTransaction) -> None:

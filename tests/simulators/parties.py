@@ -14,7 +14,7 @@ from keystead.core.domain.change_request import ApprovedRequest, ChangeRequest, 
 from keystead.core.domain.genesis import Genesis
 from keystead.core.domain.quorum import OperatorThreshold, QuorumRules
 from keystead.core.domain.state import DomainState, Member, Operator, Permission, RootSecretStorageKind
-from keystead.core.domain.succession import VerifiedSuccessorToken, verify_successor
+from keystead.core.domain.succession import VerifiedNextToken, verify_next_token
 from keystead.identifiers import DomainKeyId
 from keystead.primitives.hpke import RecipientKey
 from keystead.primitives.openssh import OperatorKey
@@ -117,21 +117,23 @@ class Parties:
 
     def token(self, request: bytes, *signers: Person, by: str | None = None, now: int = FIXED_NOW_MS) -> bytes:
         """Return a module's token for a request signed by these operators; raises the module's refusal."""
-        return self.issued(change_request.APPROVED_CODEC.encode(approve_request(request, *signers)), by, now)
+        return self.issued(change_request.APPROVED_REQUEST_CODEC.encode(approve_request(request, *signers)), by, now)
 
     def issued(self, approved: bytes, by: str | None = None, now: int = FIXED_NOW_MS) -> bytes:
         """Return a module's token for an approved request; raises the module's refusal."""
         issuer = module(by or self.modules[0])
         return issue_token(self.state, self.hash, approved, self.keys, issuer, self.randomness, now)
 
-    def verify_successor(self, token: bytes, now: int | None = FIXED_NOW_MS) -> VerifiedSuccessorToken:
+    def verify_successor(self, token: bytes, now: int | None = FIXED_NOW_MS) -> VerifiedNextToken:
         """Return the token, verified as a successor of the newest state."""
-        return verify_successor(self.state, self.hash, token, now)
+        return verify_next_token(self.state, self.hash, token, now)
 
     def promised(self, name: str, successor: bytes) -> bytes:
         """Return a module's promise for the token with this hash."""
         identity = module(name)
-        signed_promise = promise.sign_promise(self.state.domain, self.hash, successor, identity.id, identity.signing)
+        signed_promise = promise.sign_install_promise(
+            self.state.domain, self.hash, successor, identity.id, identity.signing
+        )
         return promise.CODEC.encode(signed_promise)
 
     def follow(self, token: bytes, now: int = FIXED_NOW_MS) -> None:

@@ -283,7 +283,7 @@ class Regions:
 
     def settle(self) -> bool:
         """Replicate until nothing is due; return whether every message was delivered."""
-        return asyncio.run(self.replicator.replicate_due())
+        return asyncio.run(self.replicator.replicate_scheduled_keys())
 
     def restart_replication(self) -> None:
         """Restart the replicator, which first looks for interrupted work."""
@@ -296,7 +296,7 @@ class Regions:
             found = {key for key, _ in await region.repository.list_metadata_pending_replication(KeyId(""), 100)}
             every = [key for key, _ in await region.repository.list_sealed_metadata(KeyId(""), 100)]
             assert found >= {key for key in every if has_pending_replication((await region.opened_now(key)).metadata)}
-        await self.replicator.find_pending()
+        await self.replicator.schedule_pending_keys()
 
     def replicated(self, *replicas: Region, **members: Any) -> str:
         """Return the id of a new key in the first region with replicas in these."""

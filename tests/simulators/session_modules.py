@@ -34,8 +34,8 @@ from keystead.core.protocols.module_session.work import (
     EncodedWorkItem,
     ResponseFrame,
     WorkItemResult,
-    decode_work,
-    encode_outcomes,
+    decode_request_frame,
+    encode_response_frame,
 )
 from keystead.core.tokens.envelope import SealedContentType, encode_header
 from keystead.errors import FormatError, Refusal
@@ -218,7 +218,7 @@ class ModuleHandler(ChannelHandler):
         now = self.module.domain.clock.now()
         _, plaintext = self.connection.open(frame, self.module.operators, now)
         self.module.frames += 1
-        items = decode_work(plaintext).items
+        items = decode_request_frame(plaintext).items
         self.module.items += len(items)
         outcomes = ResponseFrame(tuple([self.module.execute(item) for item in items]))
-        return self.connection.seal(encode_outcomes(outcomes))
+        return self.connection.seal(encode_response_frame(outcomes))

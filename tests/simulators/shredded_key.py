@@ -6,11 +6,11 @@ from collections.abc import Mapping
 from keystead.core.domain.change_request import AddDomainKey, DropDomainKey, RetireDomainKey
 from keystead.core.domain.genesis import verify_genesis
 from keystead.core.domain.state import DomainState, derive_operator_id
-from keystead.core.domain.succession import verify_successor
+from keystead.core.domain.succession import verify_next_token
 from keystead.core.keys import receipt as receipts
 from keystead.core.keys.receipt import ReceiptSignature
 from keystead.core.keys.record import KeyRecord, apply_key_change
-from keystead.core.protocols.module_session.messages import ErrorResponse, ReceiptResponse, SignReceipt
+from keystead.core.protocols.module_session.messages import ErrorResponse, ShreddingReceiptResponse, SignReceipt
 from keystead.errors import Refusal
 from keystead.identifiers import KeyId, root_arn
 from keystead.primitives.digest import sha256
@@ -59,7 +59,7 @@ class ShreddedKey:
 
     def request_receipt(
         self, host: int = 0, by: OperatorKey | None = None, **changed: object
-    ) -> ReceiptResponse | Refusal:
+    ) -> ShreddingReceiptResponse | Refusal:
         """Return a module's response to an operator's request for its signature; by default the officer's."""
         return request_receipt_signature(self.domain, self.record, host, by, **changed)
 
@@ -74,7 +74,7 @@ class ShreddedKey:
 
 def request_receipt_signature(
     domain: ModuleDomain, record: KeyRecord, host: int = 0, by: OperatorKey | None = None, **changed: object
-) -> ReceiptResponse | Refusal:
+) -> ShreddingReceiptResponse | Refusal:
     """Return a module's response to an operator who requests its signature on a receipt; by default the officer."""
     requester = by or domain.keys["officer"]
     fields: dict[str, object] = {
@@ -86,7 +86,7 @@ def request_receipt_signature(
     answer = domain.hosts[host].call(SignReceipt(**fields | changed))  # type: ignore[arg-type]
     if isinstance(answer, ErrorResponse):
         return answer.to_exception()
-    assert isinstance(answer, ReceiptResponse)
+    assert isinstance(answer, ShreddingReceiptResponse)
     return answer
 
 
@@ -95,7 +95,7 @@ def collect_receipt(domain: ModuleDomain, record: KeyRecord) -> bytes:
     signatures, bodies = [], set()
     for number, host in enumerate(domain.hosts):
         answer = request_receipt_signature(domain, record, number)
-        assert isinstance(answer, ReceiptResponse), answer
+        assert isinstance(answer, ShreddingReceiptResponse), answer
         signatures.append(ReceiptSignature(host.member.id, answer.signature))
         bodies.add(answer.body)
     (body,) = bodies
@@ -108,7 +108,7 @@ def verify_domain_states(genesis: bytes, tokens: list[bytes]) -> Mapping[bytes, 
     at: bytes = state.domain
     found = {}
     for token in tokens:
-        successor = verify_successor(state, at, token, None)
+        successor = verify_next_token(state, at, token, None)
         state, at = successor.state, successor.hash
         found[at] = state
     return found

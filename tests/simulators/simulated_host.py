@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from errno import ENOSPC
 from typing import Any
 
-from keystead.core.ports import FileUnchanged, LogUsage
+from keystead.core.ports import FileUnchanged, LogDiskUsage
 from keystead.errors import NotWrittenDown
 from tests.simulators.loop import ProcessState, SimLoop, current_process
 
@@ -106,10 +106,10 @@ class MemoryDisk:
         """Overwrite the file and remove it."""
         self._change(lambda: self._overwrite(name), lambda: self._files.pop(name, None))
 
-    def hold(self, *, wait: bool = False) -> None:
+    def lock(self, *, wait: bool = False) -> None:
         """Do nothing: no other process uses this disk."""
 
-    def release(self) -> None:
+    def unlock(self) -> None:
         """Unlock the disk."""
 
     def snapshot(self) -> dict[str, bytes]:
@@ -145,7 +145,7 @@ class MemoryLog:
         self.changed = DEFAULT_TIME_MS
         """When the oldest file was last written."""
 
-    def newest(self) -> int:
+    def get_newest_file_number(self) -> int:
         """Return the number of the newest file; 0 if there is none."""
         return max(self.files, default=0)
 
@@ -161,17 +161,17 @@ class MemoryLog:
             raise NotWrittenDown("broken")
         del self.files[number]
 
-    def usage(self) -> LogUsage:
+    def get_disk_usage(self) -> LogDiskUsage:
         """Return the oldest file, and the disk space."""
         size = sum(map(len, self.files.values()))
-        return LogUsage(min(self.files, default=0), self.changed, size, self.disk - size, self.disk)
+        return LogDiskUsage(min(self.files, default=0), self.changed, size, self.disk - size, self.disk)
 
-    def begin(self, number: int, content: bytes) -> None:
+    def start_file(self, number: int, content: bytes) -> None:
         """Create a file with this content, and truncate what was not acknowledged before."""
         if self.is_broken:
             raise NotWrittenDown("broken")
         if self._unacknowledged_bytes:
-            del self.files[self.newest()][-self._unacknowledged_bytes :]
+            del self.files[self.get_newest_file_number()][-self._unacknowledged_bytes :]
             self._unacknowledged_bytes = 0
         self.files[number] = bytearray(content)
 
@@ -182,7 +182,7 @@ class MemoryLog:
 
     def append(self, content: bytes) -> None:
         """Append to the newest file."""
-        self.files[self.newest()] += content
+        self.files[self.get_newest_file_number()] += content
         if self.is_broken:
             self._unacknowledged_bytes = len(content)
             raise NotWrittenDown("broken")

@@ -7,8 +7,8 @@ from collections.abc import Callable, Mapping
 from contextlib import AbstractContextManager, nullcontext
 from random import Random
 
-from keystead.core.keys.metadata import PENDING_VERSION, KeyMetadata, Suspension
-from keystead.core.keys.record import TokenChange, VerifiedKeyRecord
+from keystead.core.keys.metadata import PENDING_VERSION_NUMBER, KeyMetadata, Suspension
+from keystead.core.keys.record import KeyTokenChange, VerifiedKeyRecord
 from keystead.core.keys.specs import get_material_kind
 from keystead.core.keys.vault import (
     DataKeyPair,
@@ -71,7 +71,7 @@ class SimulatedVault:
     def _open_secret(self, key: VerifiedKeyRecord, version: int) -> Secret:
         return Secret.from_buffer(bytearray(self._open_material(key, version)))
 
-    def _seal_secret(self, metadata: KeyMetadata, version: int, material: Secret) -> TokenChange:
+    def _seal_secret(self, metadata: KeyMetadata, version: int, material: Secret) -> KeyTokenChange:
         return self._seal_key_token(metadata, version, bytes(material.view))
 
     @property
@@ -84,7 +84,7 @@ class SimulatedVault:
     ) -> Callable[[Buffer], bytes]:
         """Return a function that encrypts under the newest version."""
         version = key.metadata.newest_version.number
-        aad = ciphertext_blob.build_binding(key.metadata.key_id, version, encryption_context)
+        aad = ciphertext_blob.build_ciphertext_associated_data(key.metadata.key_id, version, encryption_context)
         material = self._open_material(key, version)
 
         def encrypt(plaintext: Buffer) -> bytes:
@@ -94,7 +94,7 @@ class SimulatedVault:
 
         return encrypt
 
-    def share_message_keys(self) -> AbstractContextManager[None]:
+    def reuse_derived_keys(self) -> AbstractContextManager[None]:
         """Change nothing: each ciphertext has a message key of its own."""
         return nullcontext()
 
@@ -108,7 +108,7 @@ class SimulatedVault:
         """Return bytes derived from the seed."""
         return bytearray(self._random.randbytes(size))
 
-    def generate_token(self, metadata: KeyMetadata, version: int) -> NewKeyToken:
+    def generate_key_token(self, metadata: KeyMetadata, version: int) -> NewKeyToken:
         """Seal new material."""
         return self.seal_material(
             metadata,
@@ -143,28 +143,28 @@ class SimulatedVault:
         change = self._seal_key_token(metadata, version, bytes(material.secret.view))
         return NewKeyToken(change, material.id, material.public_key)
 
-    def promote_pending(self, key: VerifiedKeyRecord, version: int) -> TokenChange:
+    def promote_pending_material(self, key: VerifiedKeyRecord, version: int) -> KeyTokenChange:
         """Seal pending material as a new version."""
-        return self._seal_key_token(key.metadata, version, self._open_material(key, PENDING_VERSION))
+        return self._seal_key_token(key.metadata, version, self._open_material(key, PENDING_VERSION_NUMBER))
 
     def suspend(self, key: VerifiedKeyRecord, public_key: bytes) -> SuspendedMaterial:
         """Encrypt all material under a fresh key, and wrap that key for the owner."""
-        owner = wrapping.validate_owner_key(public_key)
-        under, lock = wrapping.wrap_new_key(public_key, self)
+        owner = wrapping.validate_suspension_public_key(public_key)
+        under, lock = wrapping.generate_suspension_key(public_key, self)
         tokens = []
         for version in [candidate for candidate in key.metadata.versions if candidate.has_material]:
             binding = _make_binding(key.metadata, version.number)
             material = self._open_material(key, version.number)
             content = seal(under.view, Label.SUSPENDED_MATERIAL, bytes(NONCE_BYTES), material, binding)
             token = self._seal(SealedContentType.SUSPENDED_KEY_TOKEN, content, binding)
-            tokens.append(TokenChange(version.number, self.domain_key_id, token))
+            tokens.append(KeyTokenChange(version.number, self.domain_key_id, token))
         return SuspendedMaterial(owner, lock, tuple(tokens))
 
-    def unlock(self, suspended: Suspension, private_key: bytes) -> Secret:
+    def decrypt_suspension_key(self, suspended: Suspension, private_key: bytes) -> Secret:
         """Unwrap a suspended key's lock with the owner's private key."""
-        return wrapping.unwrap_for_owner(private_key, suspended.lock, suspended.holder, fixed_rsa_keys.check_once)
+        return wrapping.unwrap_suspension_key(private_key, suspended.lock, suspended.holder, fixed_rsa_keys.check_once)
 
-    def reinstate(self, key: VerifiedKeyRecord, lock_key: Secret) -> tuple[TokenChange, ...]:
+    def reinstate(self, key: VerifiedKeyRecord, lock_key: Secret) -> tuple[KeyTokenChange, ...]:
         """Return the material to the domain key."""
         tokens = []
         for version in [candidate for candidate in key.metadata.versions if candidate.has_material]:
@@ -197,7 +197,7 @@ class SimulatedVault:
 
     def derive_shared_secret(self, key: VerifiedKeyRecord, public_key: bytes) -> bytearray:
         """Derive a shared secret with a peer."""
-        return PrivateKey(key.metadata.spec, self._open_newest_material(key)).agree(public_key)
+        return PrivateKey(key.metadata.spec, self._open_newest_material(key)).derive_shared_secret(public_key)
 
     def encapsulate(self, public_key: bytes) -> tuple[bytearray, bytes]:
         """Encapsulate to an ML-KEM key, with the library's randomness."""
@@ -236,9 +236,9 @@ class SimulatedVault:
     def _open_material(self, key: VerifiedKeyRecord, version: int) -> bytes:
         return self._open(SealedContentType.KEY_TOKEN, key.get_token(version), _make_binding(key.metadata, version))
 
-    def _seal_key_token(self, metadata: KeyMetadata, version: int, material: bytes) -> TokenChange:
+    def _seal_key_token(self, metadata: KeyMetadata, version: int, material: bytes) -> KeyTokenChange:
         token = self._seal(SealedContentType.KEY_TOKEN, material, _make_binding(metadata, version))
-        return TokenChange(version, self.domain_key_id, token)
+        return KeyTokenChange(version, self.domain_key_id, token)
 
     def _seal(self, sealed_class: SealedContentType, content: bytes, binding: bytes) -> bytes:
         nonce = self._random.randbytes(NONCE_BYTES)
@@ -266,8 +266,10 @@ def _identify_material(metadata: KeyMetadata, secret: Secret) -> PlaintextMateri
 
 
 def _make_binding(metadata: KeyMetadata, version: int) -> bytes:
-    return key_token.build_binding(metadata.account, metadata.region, metadata.key_id, version, metadata.usage)
+    return key_token.build_key_token_associated_data(
+        metadata.account, metadata.region, metadata.key_id, version, metadata.usage
+    )
 
 
 def _make_import_binding(metadata: KeyMetadata) -> bytes:
-    return import_token.build_binding(metadata.account, metadata.region, metadata.key_id)
+    return import_token.build_import_associated_data(metadata.account, metadata.region, metadata.key_id)

@@ -9,7 +9,7 @@ import yaml
 
 from keystead.host.config.production import (
     CONTAINER_USER_AND_GROUP_IDS,
-    OWNED_DOMAIN_DIRECTORY,
+    DOMAIN_DIRECTORY_OWNERSHIP,
     IdentityServiceSettings,
     ProductionSettings,
     build_configurations,
@@ -90,7 +90,7 @@ def test_a_role_sees_what_its_configuration_names_and_no_other_roles_files(role:
     assert {path for path in found if path.startswith("/var/lib")} == named
     assert ("/run/postgresql" in found) == ("postgresql://" in text)
     assert found["/etc/keystead"] == ("configuration", False)
-    assert found.get(str(OWNED_DOMAIN_DIRECTORY.path), ("", role == "coordinator"))[1] == (role == "coordinator")
+    assert found.get(str(DOMAIN_DIRECTORY_OWNERSHIP.path), ("", role == "coordinator"))[1] == (role == "coordinator")
 
 
 @pytest.mark.parametrize("role", ROLES)

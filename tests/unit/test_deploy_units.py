@@ -10,8 +10,8 @@ import msgspec
 import pytest
 
 from keystead.host.config.production import (
-    OWNED_DOMAIN_DIRECTORY,
-    OWNED_REPOSITORY_DIRECTORY,
+    DOMAIN_DIRECTORY_OWNERSHIP,
+    REPOSITORY_DIRECTORY_OWNERSHIP,
     ProductionSettings,
     build_configurations,
     describe_state_directory,
@@ -331,7 +331,7 @@ def test_init_gives_files_to_the_users_of_the_units() -> None:
         group = "keystead-to-link" if folder.user == "keystead-database" else folder.group  # only the link connects
         assert ([folder.user], [group]) == (service["User"], service["Group"])
     tmpfiles = [line.split() for line in (FOLDER / "keystead.tmpfiles.conf").read_text().splitlines() if line[0] == "d"]
-    for folder in (OWNED_DOMAIN_DIRECTORY, OWNED_REPOSITORY_DIRECTORY):
+    for folder in (DOMAIN_DIRECTORY_OWNERSHIP, REPOSITORY_DIRECTORY_OWNERSHIP):
         assert ["d", str(folder.path), f"0{folder.mode:o}", folder.user, folder.group, "-"] in tmpfiles
 
 

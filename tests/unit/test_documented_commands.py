@@ -11,7 +11,7 @@ from typer.core import TyperGroup
 
 from keystead.admin.output.formatting import format_command as printed_command
 from keystead.cli.app import build_cli
-from keystead.host.endpoint import suggest_adding_identity_operator
+from keystead.host.endpoint import format_identity_service_enrollment_hint
 
 ROOT = Path(__file__).parents[2]
 FOLDERS = [ROOT / "docs" / name for name in ("how-to", "tutorial")]
@@ -58,7 +58,7 @@ def test_what_people_are_to_type_is_understood(page: Path) -> None:
     [
         printed_command("domain", "request", "remove-host", "--lost", "host-b", data=Path("data")),
         printed_command("domain", "status", data=Path("data")),
-        re.findall("keystead [^;]*", suggest_adding_identity_operator(Path("data")))[0],
+        re.findall("keystead [^;]*", format_identity_service_enrollment_hint(Path("data")))[0],
     ],
 )
 def test_a_printed_command_has_its_data_directory_where_that_is_understood(printed: str) -> None:

@@ -9,13 +9,13 @@ from cryptography.hazmat.primitives.asymmetric.rsa import RSAPrivateKey
 from cryptography.hazmat.primitives.serialization import load_der_private_key
 
 from keystead.errors import Refusal
-from keystead.primitives.certificates import read_roots
+from keystead.primitives.certificates import load_root_certificates
 from keystead.primitives.randomness import SystemRandomness
 from keystead.services.security_module.attestation import AttestationVerifier
 from tests.simulators.attestation import Platform
 
 VECTORS: dict[str, Any] = json.loads((Path(__file__).parents[2] / "spec/vectors/attested-recipients.json").read_text())
-ATTESTATION = AttestationVerifier(read_roots(VECTORS["root"].encode()), SystemRandomness())
+ATTESTATION = AttestationVerifier(load_root_certificates(VECTORS["root"].encode()), SystemRandomness())
 
 
 @pytest.mark.parametrize("vector", VECTORS["vectors"], ids=lambda vector: vector["name"])

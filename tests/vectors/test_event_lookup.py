@@ -7,7 +7,12 @@ from typing import Any
 import pytest
 
 from keystead.core.audit.event_pages import verify_events
-from keystead.core.protocols.event_lookup import PERMIT_CODEC, RESPONSE_CODEC, UNBOUNDED_END_MS, EventQuery
+from keystead.core.protocols.event_lookup import (
+    LOOKUP_AUTHORIZATION_CODEC,
+    RESPONSE_CODEC,
+    UNBOUNDED_END_MS,
+    EventQuery,
+)
 from keystead.core.protocols.signed import verify_module_message
 from keystead.errors import Refusal
 from keystead.identifiers import ModuleId
@@ -29,7 +34,7 @@ def outcome(vector: dict[str, Any]) -> str:
     try:
         if "permit" in vector:
             members = {ModuleId(bytes.fromhex(vector["module"])): key}
-            verify_module_message(PERMIT_CODEC, bytes.fromhex(vector["permit"]), members, now)
+            verify_module_message(LOOKUP_AUTHORIZATION_CODEC, bytes.fromhex(vector["permit"]), members, now)
         else:
             (answer,) = RESPONSE_CODEC.decode(bytes.fromhex(vector["answer"]))
             verify_events(answer, EventQuery(vector["account"], 0, UNBOUNDED_END_MS), None, key, now, is_first=True)

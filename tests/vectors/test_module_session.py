@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from keystead.core.protocols.module_session.frame import ConnectionAddress, create_module_endpoint
+from keystead.core.protocols.module_session.frame import ConnectionIdentity, create_module_endpoint
 from keystead.core.protocols.module_session.handshake import verify_hello
 from keystead.core.protocols.module_session.messages import Greeting
 from keystead.errors import Refusal
@@ -49,7 +49,7 @@ def _admit(vector: dict[str, Any]) -> None:
 
 
 def _last_content(vector: dict[str, Any]) -> bytearray:
-    route = ConnectionAddress(
+    route = ConnectionIdentity(
         module=ModuleId(bytes.fromhex(vector["module"])),
         incarnation=bytes.fromhex(vector["incarnation"]),
         connection=bytes.fromhex(vector["connection"]),

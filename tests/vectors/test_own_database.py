@@ -3,7 +3,7 @@
 import json
 from pathlib import Path
 
-from keystead.core.protocols.introductions import verify_introduction
+from keystead.core.protocols.introductions import verify_database_host_announcement
 from keystead.primitives.openssh import OperatorKey
 from tests.simulators.database_hosts import SimulatedHost, make_domain_state
 from tests.simulators.simulated_host import SeededRandomness
@@ -16,5 +16,5 @@ def test_the_introduction_is_as_specified() -> None:
     host = SimulatedHost(VECTOR["name"], coordinator=OperatorKey.generate(SeededRandomness(0, "coordinator"), ""))
     encoded = host.signed(**{name: VECTOR[name].encode() for name in ("server_certificate", "client_certificate")})
     assert (host.coordinator.public.to_line(), encoded.hex()) == (VECTOR["coordinator"], VECTOR["introduction"])
-    found = verify_introduction(encoded, host.name, make_domain_state(host))
+    found = verify_database_host_announcement(encoded, host.name, make_domain_state(host))
     assert (found.domain.hex(), found.address) == (VECTOR["domain"], VECTOR["address"])

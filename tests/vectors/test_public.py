@@ -218,7 +218,7 @@ def test_ecdh(section: str, spec: str) -> None:
         scalar, secret = (int(vector[name], 16).to_bytes(SIZES[spec], "big") for name in ("dsIUT", "Z"))
         right = vector["Result"].startswith("P")
         try:
-            agreed = PrivateKey(spec, scalar).agree(point(spec, vector["QsCAVSx"], vector["QsCAVSy"]))
+            agreed = PrivateKey(spec, scalar).derive_shared_secret(point(spec, vector["QsCAVSx"], vector["QsCAVSy"]))
         except FormatError:
             assert not right
             assert "Z" not in vector["Result"]

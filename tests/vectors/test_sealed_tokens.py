@@ -16,7 +16,7 @@ from keystead.identifiers import AccountId, DomainId, KeyId, Region
 from keystead.primitives.labels import Label
 from keystead.primitives.opening import open_key
 from keystead.primitives.sealing import NONCE_BYTES, MessageKey
-from keystead.primitives.wrapping import unwrap_for_owner
+from keystead.primitives.wrapping import unwrap_suspension_key
 from keystead.services.security_module.requests import sessions as operator_key_token
 
 Vector = dict[str, Any]
@@ -71,7 +71,7 @@ def open_import_token(vector: Vector) -> None:
     """Open an import token for the vector's key."""
     envelope = Envelope.decode(bytes.fromhex(vector["token"]), SealedContentType.IMPORT_TOKEN)
     key = AccountId(vector["account"]), Region(vector["region"]), KeyId(vector["key_id"])
-    aad = envelope.build_aad(import_token.build_binding(*key))
+    aad = envelope.build_aad(import_token.build_import_associated_data(*key))
     domain_key = bytes.fromhex(vector["domain_key"])
     with open_key(domain_key, Label.IMPORT_TOKEN, envelope.nonce, envelope.sealed, aad) as packed:
         claims, private_key = import_token.parse_content(packed.view)
@@ -98,12 +98,12 @@ def open_suspended_key_token(vector: Vector) -> None:
 def open_lock(vector: Vector) -> None:
     """Open a lock with the owner's private key."""
     private_key, lock, owner = (bytes.fromhex(vector[name]) for name in ("private_key", "lock", "holder"))
-    with unwrap_for_owner(private_key, lock, owner) as lock_key:
+    with unwrap_suspension_key(private_key, lock, owner) as lock_key:
         assert lock_key.view.hex() == vector["lock_key"]
 
 
 def _binding(vector: Vector) -> bytes:
-    return key_token.build_binding(
+    return key_token.build_key_token_associated_data(
         AccountId(vector["account"]),
         Region(vector["region"]),
         KeyId(vector["key_id"]),

@@ -9,7 +9,7 @@ import pytest
 from keystead.core.audit import archiving
 from keystead.core.protocols import authentication, links
 from keystead.core.protocols import root_escrow as root_keeping
-from keystead.core.protocols.coordination import REQUEST_CODEC, RESPONSE_CODEC, ROTATION_ORDER_CODEC
+from keystead.core.protocols.coordination import REQUEST_CODEC, RESPONSE_CODEC, ROTATION_COMMAND_CODEC
 from keystead.core.protocols.monitoring import REPORT_CODEC
 from keystead.errors import Refusal
 
@@ -22,7 +22,7 @@ DECODERS: dict[str, Callable[[bytes], object]] = {
     "key store service": authentication.decode_message_to_key_store_service,
     "coordinator": REQUEST_CODEC.decode,
     "operator": RESPONSE_CODEC.decode,
-    "signature": ROTATION_ORDER_CODEC.decode,
+    "signature": ROTATION_COMMAND_CODEC.decode,
     "keeper": root_keeping.REQUEST_CODEC.decode,
     "kept module": root_keeping.RESPONSE_CODEC.decode,
     "link": links.OPENING_MESSAGE_CODEC.decode,

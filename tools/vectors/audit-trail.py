@@ -11,7 +11,7 @@ from keystead.core.audit.accounts import AccountHashChainTracker
 from keystead.core.audit.blocks import (
     DIGEST_BYTES,
     INITIAL_CHAIN_DIGEST,
-    TAG_BYTES,
+    MAC_TAG_BYTES,
     AccountHashChainHeadsBlock,
     Block,
     ModuleAuditFileHeader,
@@ -47,7 +47,7 @@ def generate() -> dict[str, Any]:
             _make_vector(
                 "the last block is changed",
                 "ok",
-                second=flip_bit(_SECOND, -TAG_BYTES - DIGEST_BYTES - 1),
+                second=flip_bit(_SECOND, -MAC_TAG_BYTES - DIGEST_BYTES - 1),
                 uses=3,
                 signed=3,
                 rest=last,
@@ -55,7 +55,9 @@ def generate() -> dict[str, Any]:
             _make_vector("the last block is left out", "ok", second=_SECOND[:-last], uses=3, signed=3),
             _make_vector("a torn block before", "ok", _FIRST + _FIRST[:1000], uses=4, signed=3),
             _make_vector("whole blocks that are not linked before", "TrailBroken", _FIRST + _FIRST),
-            _make_vector("a block before is changed", "TrailBroken", flip_bit(_FIRST, -TAG_BYTES - DIGEST_BYTES - 1)),
+            _make_vector(
+                "a block before is changed", "TrailBroken", flip_bit(_FIRST, -MAC_TAG_BYTES - DIGEST_BYTES - 1)
+            ),
             _make_vector("a block before is left out", "SignatureError", _write_audit_file((*first[:1], *first[2:]))),
             _make_vector("the part before is cut off", "TrailBroken", _write_audit_file(first[:-1])),
             _make_vector("one part twice", "TrailBroken", second=_FIRST),
@@ -94,9 +96,16 @@ def _generate_version_2() -> dict[str, Any]:
     assert isinstance(other, RecordBlock)  # noqa: S101 - likewise
     accounts = AccountHashChainTracker(2, {})
     begun = replace(begun, version=2)
-    first = (begun, accounts.build_ends_block_if_due() or AccountHashChainHeadsBlock(0, {}), accounts.build_block(used))
+    first = (
+        begun,
+        accounts.build_chain_heads_block_if_due() or AccountHashChainHeadsBlock(0, {}),
+        accounts.build_block(used),
+    )
     accounts.commit_block(0)
-    ends, then = accounts.build_ends_block_if_due() or AccountHashChainHeadsBlock(0, {}), accounts.build_block(other)
+    ends, then = (
+        accounts.build_chain_heads_block_if_due() or AccountHashChainHeadsBlock(0, {}),
+        accounts.build_block(other),
+    )
     next_part = replace(begun, part=2, uses=len(used.uses), previous=_last_digest(_write_audit_file(first)))
     parts = _write_audit_file(first), _write_audit_file((next_part, ends, then))
 

@@ -9,15 +9,15 @@ from keystead.core.protocols.authentication import (
     Challenge,
     ChallengeResponse,
     DenialVerdict,
-    IdentityStoreForkRequest,
+    DivergedIdentityStoreRequest,
     IdentityStoreResponse,
     IdentityStoreUpdateRequest,
+    KeyStoreRegistryKeysRequest,
+    KeyStoreRegistryKeysResponse,
     KmipBatch,
     KmipRequest,
-    RegistrySealingKeysRequest,
-    RegistrySealingKeysResponse,
-    ResealRecordsRequest,
-    ResealRecordsResponse,
+    ResealBucketRecordsRequest,
+    ResealBucketRecordsResponse,
     VerdictBatch,
     encode,
 )
@@ -36,10 +36,12 @@ _KMIP_REQUEST = KmipRequest(bytes(range(32)), _REGION, "Keystead.GetKmipObject",
 _REGISTER_REQUEST = IdentityStoreUpdateRequest(
     operator=_INTRODUCTION.operator, nonce=bytes(32), recipient=bytes(1216), generation=7, key_id=bytes(range(8))
 )
-_DIFFERING_REQUEST = IdentityStoreForkRequest(**msgspec.structs.asdict(_REGISTER_REQUEST), fingerprint=bytes(range(32)))
+_DIFFERING_REQUEST = DivergedIdentityStoreRequest(
+    **msgspec.structs.asdict(_REGISTER_REQUEST), fingerprint=bytes(range(32))
+)
 _REGISTER = IdentityStoreResponse(_INTRODUCTION.operator, b"sealed register", b"sealed key")
-_KEYS_REQUEST = RegistrySealingKeysRequest(bytes(range(32)), bytes(1216), _INTRODUCTION.signature)
-_KEYS = RegistrySealingKeysResponse(_INTRODUCTION.operator, b"sealed keys")
+_KEYS_REQUEST = KeyStoreRegistryKeysRequest(bytes(range(32)), bytes(1216), _INTRODUCTION.signature)
+_KEYS = KeyStoreRegistryKeysResponse(_INTRODUCTION.operator, b"sealed keys")
 _VERDICTS = VerdictBatch(
     7,
     (b"token", b""),
@@ -75,10 +77,13 @@ def generate() -> list[Vector]:
         _make_vector("ok: differing register request", "service", "ok", encode(_DIFFERING_REQUEST)),
         _make_vector("ok: newest register", "other service", "ok", encode(_REGISTER)),
         _make_vector(
-            "ok: records to renew", "service", "ok", encode(ResealRecordsRequest(2, (("documents", b"sealed"),)))
+            "ok: records to renew", "service", "ok", encode(ResealBucketRecordsRequest(2, (("documents", b"sealed"),)))
         ),
         _make_vector(
-            "ok: renewed records", "storage service", "ok", encode(ResealRecordsResponse(3, (b"sealed again", b"")))
+            "ok: renewed records",
+            "storage service",
+            "ok",
+            encode(ResealBucketRecordsResponse(3, (b"sealed again", b""))),
         ),
         _make_vector("ok: request for the keys of key stores", "service", "ok", encode(_KEYS_REQUEST)),
         _make_vector("ok: keys of key stores", "key store service", "ok", encode(_KEYS)),
@@ -107,7 +112,10 @@ def generate() -> list[Vector]:
         ),
         _make_vector("recipient of another size", "service", "FormatError", encode(_replace_recipient(bytes(1215)))),
         _make_vector(
-            "too many records", "service", "FormatError", encode(ResealRecordsRequest(2, (("documents", b""),) * 65))
+            "too many records",
+            "service",
+            "FormatError",
+            encode(ResealBucketRecordsRequest(2, (("documents", b""),) * 65)),
         ),
         _make_vector("keys of key stores for another service", "other service", "FormatError", encode(_KEYS)),
         _make_vector("a register for a front end", "front end", "FormatError", encode(_REGISTER)),

@@ -12,7 +12,7 @@ from keystead.core.domain.change_request import (
     OperatorSignature,
     RemoveOperator,
 )
-from keystead.core.domain.quorum import OperatorThreshold, QuorumRules, RequestKind, RoutineRequestRule
+from keystead.core.domain.quorum import KeyRotationQuorumRule, OperatorThreshold, QuorumRules, RequestKind
 from keystead.core.domain.state import Member, Operator, Permission
 from keystead.identifiers import OperatorId
 from keystead.primitives.hpke import RecipientKey
@@ -55,7 +55,7 @@ _BODY = genesis.encode_body(
     operators=[_OPERATORS[name] for name in ("ada", "ben", "cleo", "front-end")],
     rules=QuorumRules(
         OperatorThreshold(2, _GOVERNORS),
-        (RoutineRequestRule(RequestKind.ADD_DOMAIN_KEY, OperatorThreshold(1, _GOVERNORS)),),
+        (KeyRotationQuorumRule(RequestKind.ADD_DOMAIN_KEY, OperatorThreshold(1, _GOVERNORS)),),
     ),
 )
 _DOMAIN = genesis.compute_domain_id(_BODY)
@@ -121,7 +121,7 @@ def _encode_request(**changed: object) -> bytes:
 
 
 def _make_vector(name: str, outcome: str, approved: ApprovedRequest) -> Vector:
-    return {"name": name, "outcome": outcome, "approved": change_request.APPROVED_CODEC.encode(approved).hex()}
+    return {"name": name, "outcome": outcome, "approved": change_request.APPROVED_REQUEST_CODEC.encode(approved).hex()}
 
 
 def _approve(request: bytes, *names: str) -> ApprovedRequest:
@@ -158,5 +158,5 @@ def _append_field(request: bytes) -> bytes:
 
 
 def _pad_version(request: bytes) -> bytes:
-    start = 1 + len(cbor2.dumps(change_request.DOCUMENT_PURPOSE))
+    start = 1 + len(cbor2.dumps(change_request.DOCUMENT_PURPOSE_LABEL))
     return request[:start] + b"\x18\x01" + request[start + 1 :]

@@ -1,6 +1,6 @@
 """Generates the vectors of ``spec/ciphertext-blob.md``."""
 
-from keystead.core.tokens.ciphertext_blob import CiphertextBlob, build_binding
+from keystead.core.tokens.ciphertext_blob import CiphertextBlob, build_ciphertext_associated_data
 from keystead.identifiers import KeyId
 from keystead.primitives.labels import Label
 from keystead.primitives.sealing import seal
@@ -53,7 +53,9 @@ def generate() -> list[Vector]:
 
 
 def _make_vector(name: str, key: KeyId, version: int, plaintext: bytes, context: dict[str, str]) -> Vector:
-    sealed = seal(_MATERIAL, Label.CUSTOMER_CIPHERTEXT, _NONCE, plaintext, build_binding(key, version, context))
+    sealed = seal(
+        _MATERIAL, Label.CUSTOMER_CIPHERTEXT, _NONCE, plaintext, build_ciphertext_associated_data(key, version, context)
+    )
     return {
         "name": name,
         "outcome": "ok",

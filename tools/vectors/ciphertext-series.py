@@ -1,6 +1,6 @@
 """Generates the vectors of a series in ``spec/ciphertext-blob.md``."""
 
-from keystead.core.tokens.ciphertext_blob import BATCH_BLOB_FORMAT, CiphertextBlob, build_binding
+from keystead.core.tokens.ciphertext_blob import BATCH_BLOB_FORMAT, CiphertextBlob, build_ciphertext_associated_data
 from keystead.identifiers import KeyId
 from keystead.primitives.labels import Label
 from keystead.primitives.sealing import MessageKey
@@ -40,7 +40,7 @@ def generate() -> list[Vector]:
 
 
 def _make_vector(name: str, number: int, plaintext: bytes, context: dict[str, str]) -> Vector:
-    bound = build_binding(_KEY, _VERSION, context, BATCH_BLOB_FORMAT)
+    bound = build_ciphertext_associated_data(_KEY, _VERSION, context, BATCH_BLOB_FORMAT)
     sealed = MessageKey(_MATERIAL, Label.CIPHERTEXT_SERIES, _NONCE).seal(plaintext, bound, number)
     return {
         "name": name,

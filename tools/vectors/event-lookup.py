@@ -13,15 +13,15 @@ from keystead.core.audit.blocks import (
     encode_audited_claims,
 )
 from keystead.core.protocols.event_lookup import (
-    PERMIT_CODEC,
+    LOOKUP_AUTHORIZATION_CODEC,
     RESPONSE_CODEC,
-    STATEMENT_CODEC,
+    SIGNED_CHAIN_HEAD_CODEC,
     UNBOUNDED_END_MS,
-    EventLookupPermit,
-    EventPage,
+    AuditTrailEvents,
+    EventLookupAuthorization,
+    EventPageRequest,
     EventQuery,
-    SignedAccountChainHead,
-    TrailEvents,
+    SignedAuditChainHead,
 )
 from keystead.core.protocols.proof import SharedClaims
 from keystead.identifiers import ModuleId, OperatorId, Region
@@ -46,16 +46,16 @@ class _CountingRandomness:
 
 _SIGNING: Final = OperatorKey.generate(_CountingRandomness(), "module")
 _QUERY: Final = EventQuery(_ACCOUNT, 0, UNBOUNDED_END_MS)
-_PERMIT: Final = EventLookupPermit(_MODULE, _NOW + 30_000, EventPage(_QUERY, "", 50))
+_PERMIT: Final = EventLookupAuthorization(_MODULE, _NOW + 30_000, EventPageRequest(_QUERY, "", 50))
 
 
 def generate() -> list[Vector]:
     """Return a vector for each valid or invalid case."""
-    permit = PERMIT_CODEC.encode(_PERMIT, _SIGNING.sign_ed25519)
+    permit = LOOKUP_AUTHORIZATION_CODEC.encode(_PERMIT, _SIGNING.sign_ed25519)
     answer = _make_response()
     first, *others = answer.uses
-    other = STATEMENT_CODEC.encode(
-        SignedAccountChainHead(_MODULE, _NOW, "444455556666", EMPTY_ACCOUNT_CHAIN_END, 0), _SIGNING.sign_ed25519
+    other = SIGNED_CHAIN_HEAD_CODEC.encode(
+        SignedAuditChainHead(_MODULE, _NOW, "444455556666", EMPTY_ACCOUNT_CHAIN_END, 0), _SIGNING.sign_ed25519
     )
     return [
         _make_permit_vector("permit", "ok", permit),
@@ -93,7 +93,7 @@ def generate() -> list[Vector]:
     ]
 
 
-def _make_response(action: str = "Encrypt") -> TrailEvents:
+def _make_response(action: str = "Encrypt") -> AuditTrailEvents:
     """Return an event reader's response for a module that has processed three frames of requests."""
     caller = SharedClaims(
         f"arn:aws:iam::{_ACCOUNT}:root", _ACCOUNT, Region("eu-central-1"), action, OperatorId(bytes(16)), {}
@@ -106,9 +106,14 @@ def _make_response(action: str = "Encrypt") -> TrailEvents:
         )
         accounts.commit_block(0)
         uses += block.accounts if isinstance(block, AccountBlock) else ()
-    stated = SignedAccountChainHead(_MODULE, _NOW, _ACCOUNT, accounts.get_end(_ACCOUNT), 0)
-    return TrailEvents(
-        _MODULE, STATEMENT_CODEC.encode(stated, _SIGNING.sign_ed25519), 0, _NOW, tuple(reversed(uses)), has_more=False
+    stated = SignedAuditChainHead(_MODULE, _NOW, _ACCOUNT, accounts.get_chain_head(_ACCOUNT), 0)
+    return AuditTrailEvents(
+        _MODULE,
+        SIGNED_CHAIN_HEAD_CODEC.encode(stated, _SIGNING.sign_ed25519),
+        0,
+        _NOW,
+        tuple(reversed(uses)),
+        has_more=False,
     )
 
 
@@ -127,7 +132,7 @@ def _make_permit_vector(name: str, outcome: str, encoded: bytes, *, module: byte
     }
 
 
-def _make_response_vector(name: str, outcome: str, answer: TrailEvents, account: str = _ACCOUNT) -> Vector:
+def _make_response_vector(name: str, outcome: str, answer: AuditTrailEvents, account: str = _ACCOUNT) -> Vector:
     return {
         "name": name,
         "outcome": outcome,

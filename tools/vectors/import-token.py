@@ -1,7 +1,7 @@
 """Generates the vectors of ``spec/imported-material.md``, section 2."""
 
 from keystead.core.tokens.envelope import Envelope, SealedContentType
-from keystead.core.tokens.import_token import ImportClaims, build_binding, encode_content
+from keystead.core.tokens.import_token import ImportClaims, build_import_associated_data, encode_content
 from keystead.identifiers import AccountId, DomainKeyId, KeyId, Region
 from keystead.primitives.sealing import seal
 from tools.sealed_vectors import Vector, derive_bytes, make_damage_vectors, overwrite_bytes
@@ -57,7 +57,7 @@ def _pack_claims(claims: bytes) -> bytes:
 def _make_vector(name: str, packed: bytes, outcome: str = "ok") -> Vector:
     account, region, key_id = _KEY
     nonce = derive_bytes("import token nonce", 16)
-    bound = build_binding(AccountId(account), Region(region), KeyId(key_id))
+    bound = build_import_associated_data(AccountId(account), Region(region), KeyId(key_id))
     aad = Envelope(SealedContentType.IMPORT_TOKEN, _DOMAIN_KEY_ID, nonce, b"").build_aad(bound)
     sealed = seal(_DOMAIN_KEY, SealedContentType.IMPORT_TOKEN.label, nonce, packed, aad)
     return {

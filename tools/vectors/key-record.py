@@ -18,7 +18,7 @@ from keystead.core.keys.metadata import (
     BackingKey,
     KeyMetadata,
     KeyVersion,
-    KmipBinding,
+    KmipObjectMetadata,
     MultiRegionState,
     OldKeyVersionLastUse,
     ReplayProtectionEntry,
@@ -171,7 +171,7 @@ def generate() -> list[Vector]:
 
 def _make_kmip_vectors(ordinary: KeyMetadata) -> list[Vector]:
     value, attributes = b"an encrypted value", b"attributes"
-    binding = KmipBinding(
+    binding = KmipObjectMetadata(
         owner="ceph",
         value=hashlib.sha256(value).digest(),
         attributes=hashlib.sha256(attributes).digest(),

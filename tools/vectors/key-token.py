@@ -1,7 +1,7 @@
 """Generates the vectors of ``spec/key-token.md``."""
 
 from keystead.core.tokens.envelope import Envelope, SealedContentType
-from keystead.core.tokens.key_token import build_binding
+from keystead.core.tokens.key_token import build_key_token_associated_data
 from keystead.identifiers import AccountId, DomainKeyId, KeyId, Region
 from keystead.primitives.sealing import seal
 from tools.sealed_vectors import Vector, derive_bytes, make_damage_vectors, overwrite_bytes
@@ -90,7 +90,7 @@ def _make_spec_vector(spec: str, size: int, outcome: str) -> Vector:
 def _make_vector(
     sealed_class: SealedContentType, spec: str = "SYMMETRIC_DEFAULT", material: bytes = _MATERIAL
 ) -> Vector:
-    bound = build_binding(
+    bound = build_key_token_associated_data(
         AccountId(str(_BOUND["account"])),
         Region(str(_BOUND["region"])),
         KeyId(str(_BOUND["key_id"])),

@@ -29,7 +29,7 @@ def generate() -> list[Vector]:
             "ok: exchange documents",
             "link",
             "ok",
-            links.OPENING_MESSAGE_CODEC.encode(links.DocumentSyncRequest(DomainId(_HASH))),
+            links.OPENING_MESSAGE_CODEC.encode(links.DomainDocumentSyncRequest(DomainId(_HASH))),
         ),
         _make_vector("ok: newest version", "exchange", "ok", newest),
         _make_vector(

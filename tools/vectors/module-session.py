@@ -8,7 +8,7 @@ from typing import Any
 
 import msgspec
 
-from keystead.core.protocols.module_session.frame import ConnectionAddress, Direction, FrameSender
+from keystead.core.protocols.module_session.frame import ConnectionIdentity, Direction, FrameSender
 from keystead.core.protocols.module_session.handshake import MAX_CLOCK_SKEW_MS, HelloMessage, create_hello
 from keystead.core.protocols.module_session.messages import Greeting
 from keystead.identifiers import DomainId, ModuleId, OperatorId
@@ -46,7 +46,7 @@ _GREETING = Greeting(
     version=3,
     token_hash=_derive_bytes("token hash", 32),
 )
-_ROUTE = ConnectionAddress.from_greeting(_GREETING, _derive_bytes("client nonce"))
+_ROUTE = ConnectionIdentity.from_greeting(_GREETING, _derive_bytes("client nonce"))
 
 
 def generate() -> list[Vector]:
@@ -111,7 +111,7 @@ def _make_hello_vector(name: str, outcome: str, hello: bytes, now: int = _NOW) -
     }
 
 
-def _make_sender(route: ConnectionAddress = _ROUTE, direction: Direction = Direction.REQUEST) -> FrameSender:
+def _make_sender(route: ConnectionIdentity = _ROUTE, direction: Direction = Direction.REQUEST) -> FrameSender:
     return FrameSender(route.derive_cipher(_SESSION_KEY, direction), route.build_header(direction))
 
 
@@ -120,13 +120,13 @@ def _generate_frame_vectors() -> list[Vector]:
     first, second, third = (sender.seal(content) for content in (b"first", b"second", b"third"))
     reflected = _make_sender(direction=Direction.RESPONSE).seal(b"response")
     elsewhere = {
-        "WrongModule": ConnectionAddress(
+        "WrongModule": ConnectionIdentity(
             module=ModuleId(bytes(16)), incarnation=_ROUTE.incarnation, connection=_ROUTE.connection
         ),
-        "WrongIncarnation": ConnectionAddress(
+        "WrongIncarnation": ConnectionIdentity(
             module=_ROUTE.module, incarnation=bytes(16), connection=_ROUTE.connection
         ),
-        "WrongConnection": ConnectionAddress(
+        "WrongConnection": ConnectionIdentity(
             module=_ROUTE.module, incarnation=_ROUTE.incarnation, connection=bytes(32)
         ),
     }

@@ -14,7 +14,7 @@ def generate() -> list[Vector]:
     durations = DurationHistogram()
     durations.add(0.0625)
     samples = (
-        metrics.REQUESTS.sample(3, "Encrypt", "success"),
+        metrics.FRONT_END_REQUESTS_METRIC.sample(3, "Encrypt", "success"),
         Sample(metrics.QUEUE_WAIT_METRIC.name, ("modules", "eu-west-1"), 0.5, (7,)),
         *durations.collect_samples(metrics.REQUEST_DURATION, "Encrypt"),
     )

@@ -8,8 +8,8 @@ import msgspec
 from keystead.core.protocols.proof import (
     MAX_CLOCK_SKEW_MS,
     PROOF_LIFETIME_MS,
+    AuthenticationProofIssuer,
     IdentityPolicyClaims,
-    ProofIssuer,
     SharedClaims,
     encode_shared_claims,
 )
@@ -157,7 +157,9 @@ def _make_proof(
     signature: bytes = b"",
 ) -> bytes:
     proof_id, digest = bytes(range(32, 48)), sha256(_BODY)
-    return ProofIssuer(key).prove(encode_shared_claims(standing), proof_id, digest, _NOW, _NOW + lifetime, signature)
+    return AuthenticationProofIssuer(key).issue_proof(
+        encode_shared_claims(standing), proof_id, digest, _NOW, _NOW + lifetime, signature
+    )
 
 
 def _replace_principal_names(proof: bytes, names: Iterable[str]) -> bytes:

@@ -6,14 +6,14 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from keystead.core.replication.message import CONTENTS_CODEC, MESSAGE_CODEC, RegionAddress
+from keystead.core.replication.message import MESSAGE_CODEC, MESSAGE_CONTENTS_CODEC, RegionAddress
 from keystead.identifiers import KeyId, Region
 from tools.sealed_vectors import Vector, compute_edits, flip_bit
 
 _FIXTURE: dict[str, Any] = json.loads((Path(__file__).parent.parent / "replication_fixture.json").read_text())
 _MESSAGE = bytes.fromhex(_FIXTURE["letter"])
 _DECODED = MESSAGE_CODEC.decode(_MESSAGE)
-_CONTENTS = CONTENTS_CODEC.decode(_DECODED.contents)
+_CONTENTS = MESSAGE_CONTENTS_CODEC.decode(_DECODED.contents)
 _ED25519_OFFSET = 10
 
 
@@ -64,7 +64,7 @@ def _replace_fields(**changed: Any) -> bytes:  # noqa: ANN401, fields of the mes
 
 
 def _replace_contents(**changed: Any) -> bytes:  # noqa: ANN401, fields of the contents by name
-    return _replace_fields(contents=CONTENTS_CODEC.encode(replace(_CONTENTS, **changed)))
+    return _replace_fields(contents=MESSAGE_CONTENTS_CODEC.encode(replace(_CONTENTS, **changed)))
 
 
 def _damage_signature(position: int) -> bytes:

@@ -3,7 +3,7 @@
 import msgspec
 
 from keystead.core.protocols.root_escrow import (
-    MAX_SEALED_BYTES,
+    MAX_SEALED_SECRETS_BYTES,
     REQUEST_CODEC,
     RESPONSE_CODEC,
     EscrowReadyResponse,
@@ -36,7 +36,10 @@ def generate() -> list[Vector]:
         _make_vector("an answer", "keeper", "FormatError", ready),
         _make_vector("slot of another size", "keeper", "FormatError", msgspec.msgpack.encode([1, b"short", b""])),
         _make_vector(
-            "content too long", "keeper", "FormatError", msgspec.msgpack.encode([1, _SLOT, bytes(MAX_SEALED_BYTES + 1)])
+            "content too long",
+            "keeper",
+            "FormatError",
+            msgspec.msgpack.encode([1, _SLOT, bytes(MAX_SEALED_SECRETS_BYTES + 1)]),
         ),
         _make_vector("key of another size", "kept module", "FormatError", msgspec.msgpack.encode([1, _KEY[1:]])),
     ]

@@ -5,8 +5,8 @@ import msgspec
 from keystead.core.protocols.coordination import (
     REQUEST_CODEC,
     RESPONSE_CODEC,
-    ROTATION_ORDER_CODEC,
-    DomainKeyCounts,
+    ROTATION_COMMAND_CODEC,
+    DomainKeyUsageCounts,
     RotationAction,
     RotationCommand,
     RotationCommandRequest,
@@ -36,13 +36,13 @@ _STATUS = RotationStatus(
     new=_NEW,
     obstacles=("no backup is newer than the last key that was sealed anew",),
     trouble="",
-    counts=(DomainKeyCounts(_OLD, 70_000, 2), DomainKeyCounts(_NEW, 31, 0)),
+    counts=(DomainKeyUsageCounts(_OLD, 70_000, 2), DomainKeyUsageCounts(_NEW, 31, 0)),
 )
 
 
 def generate() -> list[Vector]:
     """Return a vector for each message and each invalid case."""
-    written = ROTATION_ORDER_CODEC.encode(_ORDER)
+    written = ROTATION_COMMAND_CODEC.encode(_ORDER)
     request = REQUEST_CODEC.encode(RotationCommandRequest(written, OperatorId(bytes(16)), b"signature"))
     status = RESPONSE_CODEC.encode(_STATUS)
     return [

@@ -52,7 +52,7 @@ def _replace_fields(**changed: Any) -> bytes:  # noqa: ANN401, fields of Receipt
     return RECEIPT_CODEC.encode(replace(_DECODED, **changed))
 
 
-def _replace_body_fields(**changed: Any) -> bytes:  # noqa: ANN401, fields of ReceiptBody by name
+def _replace_body_fields(**changed: Any) -> bytes:  # noqa: ANN401, fields of ShreddingReceiptBody by name
     return RECEIPT_CODEC.encode(Receipt(RECEIPT_BODY_CODEC.encode(replace(_BODY, **changed)), _DECODED.signatures))
 
 

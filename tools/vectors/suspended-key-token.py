@@ -1,7 +1,7 @@
 """Generates the vectors of ``spec/suspension.md``, section 2, for the tokens of suspended keys."""
 
 from keystead.core.tokens.envelope import Envelope, SealedContentType
-from keystead.core.tokens.key_token import build_binding
+from keystead.core.tokens.key_token import build_key_token_associated_data
 from keystead.identifiers import AccountId, DomainKeyId, KeyId, Region
 from keystead.primitives.labels import Label
 from keystead.primitives.sealing import seal
@@ -44,7 +44,7 @@ def generate() -> list[Vector]:
 
 def _make_vector(name: str = "ok", outcome: str = "ok", locked: bytes = b"") -> Vector:
     account, region, key_id, version, usage = _KEY
-    bound = build_binding(AccountId(account), Region(region), KeyId(key_id), version, usage)
+    bound = build_key_token_associated_data(AccountId(account), Region(region), KeyId(key_id), version, usage)
     inner, outer = (derive_bytes(f"suspended key token {which} nonce", 16) for which in ("inner", "outer"))
     content = locked or inner + seal(_LOCK_KEY, Label.SUSPENDED_MATERIAL, inner, _MATERIAL, bound)
     aad = Envelope(SealedContentType.SUSPENDED_KEY_TOKEN, _DOMAIN_KEY_ID, outer, b"").build_aad(bound)

@@ -10,7 +10,7 @@ from typing import Annotated, Any, Final, Literal, NamedTuple, Union, get_args, 
 
 import msgspec
 
-from keystead.core.protocols.aws_json.extension import KEYSTEAD_OPERATIONS, LOOKUP_EVENTS
+from keystead.core.protocols.aws_json.extension import KEYSTEAD_OPERATIONS, LOOKUP_EVENTS_OPERATION
 from keystead.core.protocols.aws_json.model import KEYSTEAD_TARGET_PREFIX, Shape
 from keystead.errors import OperatorError
 from keystead.host.terminal import ExitStatus, print_json, print_message
@@ -119,7 +119,7 @@ def build_paginators() -> dict[str, Any]:
         if operation.paginated and operation.output is not None:
             fields = msgspec.structs.fields(operation.output)
             entries = next(field.encode_name for field in fields if get_origin(_unwrap_type(field.type)[0]) is list)
-            members = _CLOUDTRAIL_PAGINATION if operation.name == LOOKUP_EVENTS else _KMS_PAGINATION
+            members = _CLOUDTRAIL_PAGINATION if operation.name == LOOKUP_EVENTS_OPERATION else _KMS_PAGINATION
             pagination[operation.name.removeprefix(KEYSTEAD_TARGET_PREFIX)] = members | {"result_key": entries}
     return {"pagination": pagination}
 

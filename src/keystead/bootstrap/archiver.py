@@ -39,7 +39,7 @@ def serve(config: Path) -> int:
     harden_process(strict=False)
     configuration = load(config, AuditConfiguration)
     disk = HostDisk(Path(configuration.directory))
-    disk.hold()
+    disk.lock()
     log = ServiceLog("audit", HostClock())
     archives, collectors = open_destinations(configuration)
     archiver = Archiver(

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from keystead.bootstrap import identity_usage
 from keystead.bootstrap.identity_store_disk import IdentityStoreDisk, StoreFileCache
 from keystead.bootstrap.identity_trail import open_identity_trail, open_trail_for_archiver
-from keystead.bootstrap.issuer_keys import create_key_refresher, list_fetch_samples
+from keystead.bootstrap.issuer_keys import create_key_refresher, list_key_fetch_metric_samples
 from keystead.bootstrap.runtime import prefork, service_config
 from keystead.bootstrap.runtime.audit_export import serve_audit_trail
 from keystead.bootstrap.runtime.loop_thread import run_on_own_thread
@@ -31,20 +31,20 @@ from keystead.persistence.domain_directory import DomainDirectory, poll_for_new_
 from keystead.primitives.process_hardening import disable_memory_dumps, harden_process
 from keystead.primitives.randomness import SystemRandomness
 from keystead.services.authentication import joining
-from keystead.services.authentication.audit_trail import ChangeRecorder, IdentityTrail
+from keystead.services.authentication.audit_trail import ChangeRecorder, IdentityAuditTrail
 from keystead.services.authentication.authenticator import Authenticator
 from keystead.services.authentication.changes import lock_for_change
 from keystead.services.authentication.credentials import CredentialStore, SnapshotCache
 from keystead.services.authentication.handover import IdentityStorePeerHandler
 from keystead.services.authentication.identity_requests import IdentityRequestHandler
-from keystead.services.authentication.server import ClientConnection, SessionVoucherSource
-from keystead.services.authentication.sharing import StoreSynchronizer, keep_key_state_current
+from keystead.services.authentication.server import ClientConnection, ModuleSessionProofKeySource
+from keystead.services.authentication.sharing import StoreSynchronizer, keep_store_keys_current
 from keystead.services.authentication.storage_requests import StorageAuthorizer
 from keystead.transport import unix
 from keystead.transport.clients.identity_store_client import IdentityStoreClient
 from keystead.transport.modules import connected_modules, session_keeper
 
-_THREAD_SWITCH_SECONDS: Final = 0.0001
+_GIL_SWITCH_INTERVAL_SECONDS: Final = 0.0001
 """How long the request-serving thread waits for a worker thread to release the GIL. Python's default is 5 ms."""
 
 
@@ -52,12 +52,12 @@ def serve(config_path: Path) -> int:
     """Run the authentication service until a signal stops it; raises OperatorError."""
     disable_memory_dumps()  # first, so that it also applies if loading the configuration fails
     configuration = other_hosts.load_with_other_hosts(config_path, schema.AuthenticationConfiguration)
-    process_count = cores.count_authentication_services(cores.resolve_setting(configuration.cores))
+    process_count = cores.compute_authentication_service_count(cores.resolve_core_count(configuration.cores))
     process_number = prefork.start_workers(
         process_count, "authentication", configuration.listen, configuration.monitoring
     )
     harden_process(strict=False)
-    sys.setswitchinterval(_THREAD_SWITCH_SECONDS)
+    sys.setswitchinterval(_GIL_SWITCH_INTERVAL_SECONDS)
     if process_number > 1:  # only the first process obtains and shares the identity store; all processes read it
         joining.wait_for_identity_store(system.HostDisk(Path(configuration.directory)))
     identity = service_config.load_operator_identity(configuration.operator_key)
@@ -73,7 +73,7 @@ async def _serve(
     configuration: schema.AuthenticationConfiguration,
     identity: session_keeper.OperatorIdentity,
     domains: Mapping[Region, DomainDirectory],
-    trail: IdentityTrail,
+    trail: IdentityAuditTrail,
     process_number: int,
 ) -> None:
     """Fetch the identity store from another host if this host is new, then serve as worker ``process_number``."""
@@ -95,7 +95,7 @@ class _AuthenticationProcess:
         configuration: schema.AuthenticationConfiguration,
         identity: session_keeper.OperatorIdentity,
         domains: Mapping[Region, DomainDirectory],
-        trail: IdentityTrail,
+        trail: IdentityAuditTrail,
         log: ServiceLog,
     ) -> None:
         self._config_path = config_path
@@ -109,16 +109,16 @@ class _AuthenticationProcess:
         self._randomness = SystemRandomness()
         self._network = unix.UnixNetwork(group_may_connect=configuration.group_may_connect)
         self._sessions = self._create_module_sessions()
-        self._vouching = SessionVoucherSource(self._sessions)
+        self._vouching = ModuleSessionProofKeySource(self._sessions)
 
         directory = Path(configuration.directory)
         self._file_cache, self._snapshots = StoreFileCache(directory), SnapshotCache()
         disk = IdentityStoreDisk(self._file_cache)
-        self._credentials = CredentialStore(disk, self._randomness, self._snapshots, self._file_cache.read_stamp)
+        self._credentials = CredentialStore(disk, self._randomness, self._snapshots, self._file_cache.read_file_version)
         self._sharing = StoreSynchronizer(
             self._credentials,
             disk,
-            log.create_reporter("register_not_shared"),
+            log.create_throttled_logger("register_not_shared"),
             _create_domain_change_recorder(trail).record_merge,
         )
         self._archived_trail = open_trail_for_archiver(
@@ -132,12 +132,12 @@ class _AuthenticationProcess:
             self._network,
             configuration.fetcher,
             self._credentials,
-            self._lock_store,
+            self._lock_identity_store,
             trail,
             self._identity_requests,
-            log.create_reporter("issuer_keys_not_fetched"),
+            log.create_throttled_logger("issuer_keys_not_fetched"),
         )
-        self._handover = self._create_identity_store_handover()
+        self._handover = self._create_identity_store_peer_handler()
         self._last_use_store = identity_usage.build_last_use_store(
             configuration, self._authenticator.last_uses, self._credentials, log
         )
@@ -146,7 +146,7 @@ class _AuthenticationProcess:
         """Serve as worker ``process_number`` until a signal stops the process."""
         configuration = self._configuration
         async with asyncio.TaskGroup() as tasks:
-            running = [tasks.create_task(work) for work in self._create_background_work()]
+            running = [tasks.create_task(work) for work in self._create_background_tasks()]
             if process_number == 1:
                 running += [tasks.create_task(work) for work in self._create_once_per_host_tasks()]
             listener = await self._network.listen(
@@ -177,9 +177,9 @@ class _AuthenticationProcess:
                 task.cancel()
         await self._last_use_store.synchronize_file()
 
-    def _create_module_sessions(self) -> dict[Region, connected_modules.DomainSession]:
+    def _create_module_sessions(self) -> dict[Region, connected_modules.SessionOnlyModuleConnections]:
         return {
-            Region(region.region): connected_modules.DomainSession(
+            Region(region.region): connected_modules.SessionOnlyModuleConnections(
                 self._network,
                 (*region.modules, *region.remote_modules),
                 self._identity,
@@ -195,7 +195,7 @@ class _AuthenticationProcess:
         return StorageAuthorizer(
             self._credentials,
             self._authenticator.signature_verifier,
-            lambda: self._credentials.without_identities.bucket_keys,
+            lambda: self._credentials.store_without_identities.bucket_keys,
             [region.region for region in self._configuration.regions],
             self._randomness,
             self._configuration.longest_presigned_url,
@@ -208,7 +208,7 @@ class _AuthenticationProcess:
             self._credentials,
             self._authenticator.signature_verifier,
             frozenset(self._domains),
-            self._lock_store,
+            self._lock_identity_store,
             self._trail,
             self._randomness,
             partial(identity_usage.log_failed_request, self._log),
@@ -216,7 +216,7 @@ class _AuthenticationProcess:
             last_uses=self._authenticator.last_uses,
         )
 
-    def _create_identity_store_handover(self) -> IdentityStorePeerHandler:
+    def _create_identity_store_peer_handler(self) -> IdentityStorePeerHandler:
         files = self._configuration.key_stores
         key_stores = [load_trusted_key(Path(file), "key_stores").ed25519 for file in files]
         return IdentityStorePeerHandler(
@@ -235,41 +235,41 @@ class _AuthenticationProcess:
             self._identity_requests,
         )
 
-    def _lock_store(self, recorder: ChangeRecorder) -> AbstractContextManager[CredentialStore]:
+    def _lock_identity_store(self, recorder: ChangeRecorder) -> AbstractContextManager[CredentialStore]:
         disk = IdentityStoreDisk(self._file_cache)  # each lock needs its own handle
         return lock_for_change(disk, SystemRandomness(), self._configuration.register, recorder, self._snapshots)
 
-    def _create_background_work(self) -> Iterator[Coroutine[object, object, object]]:
+    def _create_background_tasks(self) -> Iterator[Coroutine[object, object, object]]:
         """Yield the background tasks that every process runs."""
         log = self._log
         for session in self._sessions.values():
             yield session.run()
         for domain in self._domains.values():
-            yield poll_for_new_tokens(domain, log.create_reporter("domain_directory_not_followed"))
+            yield poll_for_new_tokens(domain, log.create_throttled_logger("domain_directory_not_followed"))
         yield run_on_own_thread(partial(self._last_use_store.run, self._configuration.register))
         yield service_config.watch_identity_store(
-            partial(asyncio.to_thread, self._credentials.refresh), log.create_reporter("register_not_followed")
+            partial(asyncio.to_thread, self._credentials.refresh), log.create_throttled_logger("register_not_followed")
         )
         if self._key_refresher is not None:
             yield self._key_refresher.run()
         yield service_config.watch_module_addresses(
             self._config_path,
             schema.AuthenticationConfiguration,
-            service_config.make_address_updater(self._sessions),
-            log.create_reporter("configuration_not_followed"),
+            service_config.create_module_address_updater(self._sessions),
+            log.create_throttled_logger("configuration_not_followed"),
         )
 
     def _create_once_per_host_tasks(self) -> Iterator[Coroutine[object, object, object]]:
         """Yield the tasks that only one worker per host runs: rotating the identity store's keys, and sharing it."""
-        yield keep_key_state_current(
+        yield keep_store_keys_current(
             self._credentials,
             self._trail.operator,
             lambda: self._first_domain.state,
             self._storage_authorizer.resealer.reported_generations,
             self._clock,
-            lambda: self._lock_store(_create_domain_change_recorder(self._trail)),
+            lambda: self._lock_identity_store(_create_domain_change_recorder(self._trail)),
             partial(self._log.info, "register_keys_replaced"),
-            self._log.create_reporter("register_keys_not_replaced"),
+            self._log.create_throttled_logger("register_keys_not_replaced"),
         )
         if self._configuration.register:
             peers = _create_peer_clients(self._config_path, self._identity, self._first_domain)
@@ -278,7 +278,7 @@ class _AuthenticationProcess:
     async def _build_monitoring_report(self) -> MonitoringReport:
         unserved = [region for region, session in self._sessions.items() if session.current_session is None]
         problem = f"no module of {', '.join(unserved)} has granted a session" if unserved else ""
-        trail_usage = self._archived_trail.usage()
+        trail_usage = self._archived_trail.get_disk_usage()
         verdicts = (
             self._authenticator.verdict_counts
             + self._storage_authorizer.verdict_counts
@@ -287,19 +287,19 @@ class _AuthenticationProcess:
         samples = (
             metrics.AUDIT_TRAIL_BYTES.sample(trail_usage.size),
             metrics.AUDIT_TRAIL_FREE_BYTES.sample(trail_usage.free),
-            metrics.IDENTITY_STORE_SEALING_KEYS_METRIC.sample(self._credentials.has_own_keys),
+            metrics.IDENTITY_KEYS_ROTATABLE_METRIC.sample(self._credentials.has_rotatable_keys),
             metrics.IDENTITY_STORE_ROLLBACKS.sample(self._sharing.rollback_count),
-            metrics.IDENTITY_STORE_LACKS_KEY.sample(self._sharing.lacks_key),
+            metrics.IDENTITY_STORE_KEY_MISSING_METRIC.sample(self._sharing.lacks_key),
             *(
                 metrics.MODULES_CONNECTED.sample(session.live_count, region)
                 for region, session in self._sessions.items()
             ),
             *(metrics.AUTHENTICATION_VERDICTS.sample(count, verdict) for verdict, count in verdicts.items()),
             *(
-                metrics.KMIP_CLIENT_EXPIRES.sample(expires / 1000, arn)
+                metrics.KMIP_CERTIFICATE_EXPIRY_METRIC.sample(expires / 1000, arn)
                 for arn, expires in self._credentials.find_earliest_expiries().items()
             ),
-            *list_fetch_samples(self._key_refresher, self._credentials),
+            *list_key_fetch_metric_samples(self._key_refresher, self._credentials),
         )
         return MonitoringReport(problem, samples)
 
@@ -318,7 +318,7 @@ def _create_peer_clients(
     return joining.PeerClients(read_addresses, create_client)
 
 
-def _create_domain_change_recorder(trail: IdentityTrail) -> ChangeRecorder:
+def _create_domain_change_recorder(trail: IdentityAuditTrail) -> ChangeRecorder:
     """Return an audit recorder for changes that the service makes to the identity store on its own.
 
     No client requests these changes. They follow from a new domain state, as when the store's keys are rotated.

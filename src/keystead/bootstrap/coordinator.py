@@ -29,7 +29,13 @@ from keystead.host.system import HostClock, HostDisk
 from keystead.identifiers import DomainId
 from keystead.persistence import domain_directory, domain_tokens, key_reader, key_writer, schema
 from keystead.persistence.database import Database
-from keystead.persistence.engine import format_display_name, is_url, open_database, upgrade, wait_for_server_list
+from keystead.persistence.engine import (
+    format_display_name,
+    is_postgresql_url,
+    open_database,
+    upgrade,
+    wait_for_server_list,
+)
 from keystead.persistence.journal_copy import JournalCopy, build_copy_path
 from keystead.persistence.lease import LeaseGuardedDatabase
 from keystead.persistence.measured import MeasuredDatabase
@@ -137,15 +143,15 @@ async def _serve(config: Path, configuration: CoordinatorConfiguration) -> None:
     await _migrate_repository(configuration.repository)
     log = ServiceLog("coordinator", HostClock())
     network = unix.UnixNetwork(group_may_connect=configuration.group_may_connect)
-    if is_url(configuration.repository):
+    if is_postgresql_url(configuration.repository):
         await _warn_about_durability(configuration.repository, log)
     measured_database = MeasuredDatabase(open_database(configuration.repository))
     name = configuration.name or socket.gethostname()
     database = LeaseGuardedDatabase(
-        measured_database, _LEADER_LEASE_NAME, name, is_contended=is_url(configuration.repository)
+        measured_database, _LEADER_LEASE_NAME, name, is_contended=is_postgresql_url(configuration.repository)
     )
     journal_copy = JournalCopy(build_copy_path(Path(configuration.operator_key), configuration.domain))
-    is_member = partial(_is_member, configuration, measured_database)
+    is_member = partial(_is_operator_of_domain, configuration, measured_database)
     journal = JournalManager(measured_database, journal_copy, name, is_member, HostClock(), log.log_throttled)
     journal_task = asyncio.create_task(journal.run())
     backup = build_continuous_backup(configuration, measured_database, name, is_member, log)
@@ -199,7 +205,7 @@ async def _build_monitoring_report(
     )
 
 
-async def _is_member(configuration: CoordinatorConfiguration, database: Database) -> bool:
+async def _is_operator_of_domain(configuration: CoordinatorConfiguration, database: Database) -> bool:
     disk = HostDisk(Path(configuration.domain_directory), public=True)
     documents = domain_directory.DomainDirectory(disk, DomainId(bytes.fromhex(configuration.domain)))
     return await domain_rollback.is_operator_listed(
@@ -255,10 +261,10 @@ async def _resume_coordinator(
     documents = domain_directory.DomainDocuments(disk)
     tokens = domain_tokens.SqlTokenRepository(database)
     fence = key_writer.SqlDomainKeyFence(database)
-    coordinator = Coordinator(_load_ledger(configuration, disk), tokens, fence, documents, clock, log.info)
+    coordinator = Coordinator(_load_domain_token_chain(configuration, disk), tokens, fence, documents, clock, log.info)
     try:
         await rebuilding.rebuild_repository(
-            _load_ledger(configuration, disk), documents, tokens, fence, clock, log.info
+            _load_domain_token_chain(configuration, disk), documents, tokens, fence, clock, log.info
         )
         await coordinator.resume()
     except Refusal as refusal:
@@ -319,7 +325,10 @@ class _LeaderComponents:
     def start(self, config: Path) -> None:
         """Start the background tasks, one of which reloads the module addresses from the file ``config``."""
         reload_modules = watch_module_addresses(
-            config, CoordinatorConfiguration, self._use_modules, self._log.create_reporter("configuration_not_followed")
+            config,
+            CoordinatorConfiguration,
+            self._update_module_addresses,
+            self._log.create_throttled_logger("configuration_not_followed"),
         )
         self._background_tasks = self._rotation.start(self._task_group)
         self._background_tasks += map(
@@ -340,9 +349,9 @@ class _LeaderComponents:
             task.cancel()
         self._installers.stop()
 
-    def _use_modules(self, configuration: CoordinatorConfiguration) -> None:
+    def _update_module_addresses(self, configuration: CoordinatorConfiguration) -> None:
         self._installers.set_addresses(configuration.modules)
-        self._clients.use(configuration.modules)
+        self._clients.set_addresses(configuration.modules)
         self._rotation.frame_client.set_addresses(configuration.modules)
 
 
@@ -355,7 +364,7 @@ async def _wait_for_end_of_leadership(
 ) -> None:
     """Wait until the process is stopped, the leader lease is lost, or the database has lost domain tokens."""
     lease_lost = tasks.create_task(lease.renew_until_lost())
-    rolled_back = tasks.create_task(domain_rollback.wait_for_lost_versions(coordinator.ledger, lease))
+    rolled_back = tasks.create_task(domain_rollback.wait_until_database_rolled_back(coordinator.ledger, lease))
     await asyncio.wait((stopped, lease_lost, rolled_back), return_when=asyncio.FIRST_COMPLETED)
     if rolled_back.done():
         log.error("domain_versions_lost")  # the next start stores them again, from the domain's documents
@@ -387,7 +396,7 @@ async def _migrate_repository(repository: str) -> None:
         ) from None
 
 
-def _load_ledger(configuration: CoordinatorConfiguration, disk: HostDisk) -> ledger.DomainTokenChain:
+def _load_domain_token_chain(configuration: CoordinatorConfiguration, disk: HostDisk) -> ledger.DomainTokenChain:
     genesis = disk.read(domain_directory.GENESIS_FILE)
     if genesis is None:
         raise OperatorError(

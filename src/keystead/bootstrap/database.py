@@ -12,7 +12,7 @@ from keystead.bootstrap.runtime.process import ServiceLog, run_event_loop, wait_
 from keystead.bootstrap.runtime.trust_anchors import load_pinned_domain
 from keystead.core.database_hosts import POSTGRESQL_PORT
 from keystead.core.domain.state import DomainState
-from keystead.core.protocols.introductions import INTRODUCTION_CODEC
+from keystead.core.protocols.introductions import HOST_ANNOUNCEMENT_CODEC
 from keystead.core.protocols.monitoring import MonitoringReport
 from keystead.errors import FormatError, OperatorError, Refusal
 from keystead.host import service_names
@@ -31,7 +31,7 @@ from keystead.services.database.patroni import READER_USER, SUPERUSER
 from keystead.transport.exchange import RequestConnection
 from keystead.transport.unix import UnixNetwork
 
-_AGENT_MESSAGES_FORMAT_LEVEL: Final = 4
+_AGENT_QUERIES_MIN_FORMAT_LEVEL: Final = 4
 """From this format level on, agents may ask each other for more than their host details, such as disk usage."""
 
 
@@ -50,7 +50,7 @@ async def _serve(configuration: DatabaseConfiguration) -> None:
     disk, group_may_connect = HostDisk(folders.own), configuration.group_may_connect
     introduction = disk.read(HOST_ANNOUNCEMENT_FILE) or b""
     try:
-        own = INTRODUCTION_CODEC.decode(introduction)
+        own = HOST_ANNOUNCEMENT_CODEC.decode(introduction)
     except FormatError:
         raise OperatorError(
             f"{folders.own / HOST_ANNOUNCEMENT_FILE} is missing or damaged",
@@ -76,13 +76,13 @@ async def _serve(configuration: DatabaseConfiguration) -> None:
         asyncio.TaskGroup() as tasks,
     ):
         loops = (
-            agent.run(domain.read_state, domain.list_other_agents, domain.is_upgraded),
+            agent.run(domain.read_state, domain.list_other_agents, domain.supports_agent_queries),
             agent.maintain_users(PrivilegeManager(repository)),
             agent.terminate_untrusted_sessions(server),
-            agent.take_over_when_stalled(server),
-            agent.remove_expired_copies(clock, reader),
+            agent.run_stalled_primary_failover(server),
+            agent.remove_expired_data_directories(clock, reader),
             agent.monitor.watch_servers(agent.list_hosts),
-            agent.monitor.watch_disks(lambda: domain.list_other_agents() if domain.is_upgraded() else {}),
+            agent.monitor.watch_disks(lambda: domain.list_other_agents() if domain.supports_agent_queries() else {}),
         )
         running = [tasks.create_task(loop) for loop in loops]
         await wait_for_stop_signal()
@@ -113,11 +113,12 @@ class _DomainFiles:
             self._log.log_throttled("error", "domain_directory_not_followed", reason=str(error))
         return self._directory.state
 
-    def is_upgraded(self) -> bool:
+    def supports_agent_queries(self) -> bool:
         """Return whether the format level shows that all database agents support queries such as disk usage."""
         try:
             return (
-                read_format_level(HostDisk(Path(self._configuration.domain_directory))) >= _AGENT_MESSAGES_FORMAT_LEVEL
+                read_format_level(HostDisk(Path(self._configuration.domain_directory)))
+                >= _AGENT_QUERIES_MIN_FORMAT_LEVEL
             )
         except (OperatorError, OSError):
             return False

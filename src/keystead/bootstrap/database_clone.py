@@ -25,17 +25,19 @@ MIN_FREE_BYTES_AFTER_CLONE: Final = 128 << 20
 _REDO_WAL_FILE_PATTERN: Final = re.compile(r"REDO WAL file: +([0-9A-F]{24})$", re.MULTILINE)
 
 
-def clone(data: Path, programs: Path, connection: str) -> int:
+def clone_data_directory(data: Path, programs: Path, connection: str) -> int:
     """Replace a data directory with a copy of the database server at ``connection``; return the exit code."""
     clock = HostClock()
     log = ServiceLog("database", clock)
     folder, incoming = data.with_name(files.OLD_DATA_DIRECTORY), data.with_name(f"{data.name}.new")
     if data.exists():
-        _move_data_directory_aside(data, folder / former_data.format_name(clock.now()), programs, log)
+        _move_data_directory_aside(
+            data, folder / former_data.format_old_data_directory_name(clock.now()), programs, log
+        )
     shutil.rmtree(incoming, ignore_errors=True)
     # Check the free space first. Otherwise each attempt would briefly fill the disk, and this host's services could not
     # write their audit trails.
-    copies = former_data.list_copies(folder)
+    copies = former_data.list_old_data_directories(folder)
     needed = MIN_FREE_BYTES_AFTER_CLONE + (former_data.measure_size(copies[-1].path / "base") if copies else 0)
     if (free := shutil.disk_usage(data.parent).free) < needed:
         log.log_throttled("error", "no_space_to_copy_database", free_bytes=free, needed_bytes=needed)
@@ -90,7 +92,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     for name in ("--datadir", "--programs", "--connstring"):
         parser.add_argument(name, required=True)
     options, _ = parser.parse_known_args(arguments)
-    return clone(Path(options.datadir), Path(options.programs), options.connstring)
+    return clone_data_directory(Path(options.datadir), Path(options.programs), options.connstring)
 
 
 if __name__ == "__main__":

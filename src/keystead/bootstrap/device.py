@@ -20,9 +20,9 @@ from keystead.primitives.process_hardening import harden_process
 from keystead.primitives.randomness import SystemRandomness
 from keystead.transport.unix import UnixNetwork
 
-_KEY_NAME_FILE: Final = "name"
+_HSM_KEY_NAME_FILE: Final = "name"
 """Holds the random name of this module's keys in the HSM, which may also contain other modules' keys."""
-_KEY_NAME_BYTES: Final = 8
+_HSM_KEY_NAME_BYTES: Final = 8
 
 
 def serve(config: Path) -> int:
@@ -41,9 +41,9 @@ async def _serve(configuration: DeviceConfiguration) -> None:
             f"run {format_install_command('hsm', 'python-pkcs11')}; see docs/how-to/hardware-security-modules.md",
         ) from None
     disk = HostDisk(Path(configuration.directory))
-    disk.hold()
+    disk.lock()
     pin_file = pin.PinFile(Path(configuration.pin_file), disk)
-    device = token.Pkcs11Token(configuration.library, configuration.token, pin_file, _load_or_create_key_name(disk))
+    device = token.Pkcs11Token(configuration.library, configuration.token, pin_file, _load_or_create_hsm_key_name(disk))
     device.connect()
     followed_domain = None
     if configuration.domain_keys:
@@ -59,9 +59,9 @@ async def _serve(configuration: DeviceConfiguration) -> None:
     async with serve_monitoring(monitoring_report, clock, configuration.monitoring, group_may_connect=group):
         listener = await UnixNetwork(group_may_connect=group).listen(
             configuration.listen,
-            lambda: server.DeviceConnection(device, followed_domain, log.create_reporter("device_failed")),
+            lambda: server.DeviceConnection(device, followed_domain, log.create_throttled_logger("device_failed")),
         )
-        log.info("device_ready", token=configuration.token, name=_load_or_create_key_name(disk).hex())
+        log.info("device_ready", token=configuration.token, name=_load_or_create_hsm_key_name(disk).hex())
         await wait_for_stop_signal()
         await listener.close()
 
@@ -86,10 +86,10 @@ def _load_current_domain(configuration: DeviceConfiguration, cache: list[DomainD
     return cache[0]
 
 
-def _load_or_create_key_name(disk: Disk) -> bytes:
+def _load_or_create_hsm_key_name(disk: Disk) -> bytes:
     """Return the name of the module's keys in the HSM, generating it on the first start."""
-    name = disk.read(_KEY_NAME_FILE)
+    name = disk.read(_HSM_KEY_NAME_FILE)
     if name is None:
-        name = SystemRandomness().token(_KEY_NAME_BYTES)
-        disk.write(_KEY_NAME_FILE, name)
+        name = SystemRandomness().token(_HSM_KEY_NAME_BYTES)
+        disk.write(_HSM_KEY_NAME_FILE, name)
     return name

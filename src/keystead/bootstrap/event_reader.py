@@ -34,7 +34,7 @@ def serve(config: Path) -> int:
     harden_process(strict=False)
     configuration = load(config, EventsConfiguration)
     domain = load_pinned_domain(configuration.domain_directory, configuration.domain)
-    HostDisk(Path(configuration.directory)).hold()
+    HostDisk(Path(configuration.directory)).lock()
     os.nice(_NICE_INCREMENT)
     run_event_loop(_serve(configuration, domain))
     return 0
@@ -72,7 +72,9 @@ async def _serve(configuration: EventsConfiguration, domain: DomainDirectory) ->
     ):
         background_tasks = [
             tasks.create_task(reader.run()),
-            tasks.create_task(poll_for_new_tokens(domain, log.create_reporter("domain_directory_not_followed"))),
+            tasks.create_task(
+                poll_for_new_tokens(domain, log.create_throttled_logger("domain_directory_not_followed"))
+            ),
         ]
         listener = await UnixNetwork(group_may_connect=group).listen(
             configuration.listen, lambda: RequestConnection(reader.handle_request, log_rejection)

@@ -39,7 +39,7 @@ async def _serve(configuration: FetcherConfiguration, tls: ssl.SSLContext) -> No
     clock = HostClock()
     log = ServiceLog("fetcher", clock)
     issuers = IssuerClient(configuration.hosts, tls, clock.monotonic, configuration.bearer_token_files)
-    report = log.create_reporter("keys_not_fetched")
+    report = log.create_throttled_logger("keys_not_fetched")
     fetcher = KeySetServer(issuers.fetch_key_set, report, clock)
 
     def log_failure(error: Exception) -> None:

@@ -19,12 +19,16 @@ from keystead.bootstrap.runtime.served_region import (
     ServedRegion,
     WorkerCoordination,
     build_served_region,
-    require_repository,
+    require_readable_repository,
 )
 from keystead.bootstrap.runtime.tracing import build_traced_application
 from keystead.core import metrics
 from keystead.core.ports import Clock, Network
-from keystead.core.protocols.aws_json.extension import COUNT_EVENTS, DESCRIBE_DOMAIN, LOOKUP_EVENTS
+from keystead.core.protocols.aws_json.extension import (
+    COUNT_EVENTS_OPERATION,
+    DESCRIBE_DOMAIN_OPERATION,
+    LOOKUP_EVENTS_OPERATION,
+)
 from keystead.core.protocols.monitoring import MonitoringReport
 from keystead.core.request_ids import RequestIdGenerator
 from keystead.host import cores, system
@@ -34,7 +38,7 @@ from keystead.identifiers import Region
 from keystead.key_requests.admission import AdmissionController
 from keystead.persistence import domain_directory
 from keystead.persistence.domain_progress import SqlDomainProgressReader
-from keystead.persistence.engine import fetch_server_time, is_url
+from keystead.persistence.engine import fetch_server_time, is_postgresql_url
 from keystead.primitives.process_hardening import disable_memory_dumps, harden_process
 from keystead.primitives.randomness import SystemRandomness
 from keystead.services.frontend.application import KmsApplication
@@ -76,7 +80,7 @@ def serve(config: Path) -> int:
     """
     disable_memory_dumps()  # before reading anything: the workers harden themselves only after the fork
     configuration = other_hosts.load_with_other_hosts(config, schema.CryptographyConfiguration)
-    count = cores.count_front_ends(cores.resolve_setting(configuration.cores))
+    count = cores.compute_front_end_count(cores.resolve_core_count(configuration.cores))
     shared = None
     if count > 1:
         require_tls_unless_loopback(configuration.host, tls=configuration.tls_cert is not None)
@@ -126,12 +130,12 @@ class _FrontEnd:
         self._balance = (
             None if shared is None else LoadBalancer(shared.loads, number, clock, system.read_cpu_demand_seconds)
         )
-        self._use_modules = service_config.make_address_updater(
+        self._use_modules = service_config.create_module_address_updater(
             {region.region: region.pool for region in self._regions}
         )
-        self._clocks = ClockMonitor(network, clock, _find_database_clock(self._regions, configuration))
+        self._clocks = ClockMonitor(network, clock, _create_database_time_reader(self._regions, configuration))
         self._clocks.set_hosts(configuration.clocks, configuration.link)
-        self._events = _EventStages(self._regions, network, clock, self._log)
+        self._events = _AuditEventQueryStages(self._regions, network, clock, self._log)
         self._events.update_addresses(configuration)
         self._health = self._build_health_check()
         self._replicator = self._build_replicator()
@@ -160,7 +164,7 @@ class _FrontEnd:
         regions, max_keys = self._configuration.regions, self._configuration.most_keys
         domains = service_config.load_pinned_domains(regions)
         for region in regions:
-            asyncio.run(require_repository(region.repository))
+            asyncio.run(require_readable_repository(region.repository))
         # A lone front end process picks its preferred module at random, so that many single-process pods spread their
         # load over the modules.
         sharing = SINGLE_WORKER_COORDINATION if shared is None else WorkerCoordination(self._number - 1, shared.stamps)
@@ -184,7 +188,7 @@ class _FrontEnd:
             region.region: RegionResources(region.reader, region.writer, region.pool, region.cache.invalidate)
             for region in self._regions
         }
-        return Replicator(access, self._log.create_reporter("replication_failed"))
+        return Replicator(access, self._log.create_throttled_logger("replication_failed"))
 
     def _build_server(self, admission: AdmissionController) -> HttpServer:
         """Assemble the request pipeline, with tracing if it is enabled, and the HTTP server around it."""
@@ -209,7 +213,7 @@ class _FrontEnd:
             )
 
         application = build_traced_application(
-            build_application, os.environ, self._log.create_reporter("traces_not_sent")
+            build_application, os.environ, self._log.create_throttled_logger("traces_not_sent")
         )
         tls = None if self._certificate is None else self._certificate.context
         return HttpServer(application, self._clock, tls, balancer=self._balance)
@@ -229,12 +233,12 @@ class _FrontEnd:
             *self._server.collect_samples(),
             *self._authentication.collect_samples(),
             *self._clocks.collect_samples(),
-            metrics.STANDBY_IN_USE.sample(not health.primary),
+            metrics.DATABASE_STANDBY_IN_USE_METRIC.sample(not health.primary),
         ]
         for region in self._regions:
             samples += [*region.pool.collect_samples(region.region), *region.database.collect_samples()]
         if self._certificate is not None:
-            samples.append(metrics.CERTIFICATE_EXPIRES.sample(self._certificate.read_expiry_time()))
+            samples.append(metrics.CERTIFICATE_EXPIRY_METRIC.sample(self._certificate.read_expiry_time()))
         return MonitoringReport(health.problem, tuple(samples))
 
     def _create_background_tasks(self, config: Path) -> Iterator[Coroutine[object, object, None]]:
@@ -249,17 +253,17 @@ class _FrontEnd:
         )
         for region in self._regions:
             if region.key_stores is not None:
-                report = log.create_reporter("key_states_not_reported")
+                report = log.create_throttled_logger("key_states_not_reported")
                 yield KeyStoreKeyStateReporter(region.reader, region.pool, region.key_stores, report).run()
         for region in self._regions:
             yield domain_directory.poll_for_new_tokens(
-                region.domain, log.create_reporter("domain_directory_not_followed")
+                region.domain, log.create_throttled_logger("domain_directory_not_followed")
             )
         yield service_config.watch_module_addresses(
             config,
             schema.CryptographyConfiguration,
             self._apply_configuration,
-            log.create_reporter("configuration_not_followed"),
+            log.create_throttled_logger("configuration_not_followed"),
         )
 
     def _create_optional_tasks(self) -> Iterator[Coroutine[object, object, None]]:
@@ -268,7 +272,7 @@ class _FrontEnd:
             yield service_config.watch_certificate(
                 self._certificate,
                 partial(self._log.info, "certificate_renewed"),
-                self._log.create_reporter("certificate_not_followed"),
+                self._log.create_throttled_logger("certificate_not_followed"),
             )
         if self._balance is not None:
             yield self._balance.run(self._health.is_ready)
@@ -293,28 +297,28 @@ def _choose_authentication_services(
     return local[first], (*local[first + 1 :], *local[:first], *configuration.remote_authentication)
 
 
-def _find_database_clock(
+def _create_database_time_reader(
     regions: Sequence[ServedRegion], configuration: schema.CryptographyConfiguration
 ) -> Callable[[], Awaitable[int]] | None:
     """Return a function that reads the clock of the first PostgreSQL database; None if all regions use SQLite."""
     for region, configured_region in zip(regions, configuration.regions, strict=True):
-        if is_url(configured_region.repository):
+        if is_postgresql_url(configured_region.repository):
             return partial(fetch_server_time, region.database)
     return None
 
 
-class _EventStages:
+class _AuditEventQueryStages:
     """The request pipeline stages for LookupEvents and CountEvents, with clients of the configured event readers."""
 
     def __init__(self, regions: Sequence[ServedRegion], network: Network, clock: Clock, log: ServiceLog) -> None:
         self._readers = {served_region.region: EventReaderClient(network) for served_region in regions}
-        report = log.create_reporter("events_not_shown")
+        report = log.create_throttled_logger("events_not_shown")
         self.by_region_and_operation: dict[tuple[Region, str], PostAuthorizationStage] = {}
         for served_region in regions:
             region, domain = served_region.region, served_region.domain
             self.by_region_and_operation |= {
-                (region, LOOKUP_EVENTS): LookupEventsStage(self._readers[region], domain, clock, report),
-                (region, COUNT_EVENTS): CountEventsStage(self._readers[region], domain, clock, report),
+                (region, LOOKUP_EVENTS_OPERATION): LookupEventsStage(self._readers[region], domain, clock, report),
+                (region, COUNT_EVENTS_OPERATION): CountEventsStage(self._readers[region], domain, clock, report),
             }
 
     def update_addresses(self, configuration: schema.CryptographyConfiguration) -> None:
@@ -326,7 +330,7 @@ class _EventStages:
 
 
 def _build_post_authorization_stages(
-    regions: Sequence[ServedRegion], events: _EventStages, clocks: ClockMonitor, clock: Clock
+    regions: Sequence[ServedRegion], events: _AuditEventQueryStages, clocks: ClockMonitor, clock: Clock
 ) -> dict[tuple[Region, str], PostAuthorizationStage]:
     """Return the pipeline stages that execute operations in the front end, by region and operation name.
 
@@ -335,7 +339,7 @@ def _build_post_authorization_stages(
     stages: dict[tuple[Region, str], PostAuthorizationStage] = {}
     for served_region in regions:
         progress = SqlDomainProgressReader(served_region.database)
-        stages[served_region.region, DESCRIBE_DOMAIN] = DescribeDomainStage(
+        stages[served_region.region, DESCRIBE_DOMAIN_OPERATION] = DescribeDomainStage(
             served_region.domain,
             progress,
             served_region.pool.find_responsive_modules,

@@ -26,7 +26,7 @@ from keystead.transport.http.server import HttpServer
 from keystead.transport.unix import UnixNetwork
 
 _HTTP_LIMITS: Final = HttpLimits(max_connections=1_024, max_body_bytes=decoding.MAX_BODY_BYTES)
-_OPERATION_LABEL: Final = "identity"
+_METRICS_OPERATION_LABEL: Final = "identity"
 """The ``operation`` label of all request metrics. The real operation is in the body, which is not parsed here."""
 
 
@@ -60,28 +60,34 @@ def serve(config_path: Path) -> int:
             health = await application.check_health()
             problem = "" if health.authentication else "no authentication service answers"
             outcomes = application.outcomes.items()
-            samples = [metrics.REQUESTS.sample(count, _OPERATION_LABEL, outcome) for outcome, count in outcomes]
-            samples += [*server.collect_samples(), metrics.IDENTITY_HOST_NAMES_GAUGE.sample(len(configuration.names))]
+            samples = [
+                metrics.FRONT_END_REQUESTS_METRIC.sample(count, _METRICS_OPERATION_LABEL, outcome)
+                for outcome, count in outcomes
+            ]
+            samples += [
+                *server.collect_samples(),
+                metrics.ACCEPTED_HOST_NAME_COUNT_METRIC.sample(len(configuration.names)),
+            ]
             if certificate is not None:
-                samples.append(metrics.CERTIFICATE_EXPIRES.sample(certificate.read_expiry_time()))
+                samples.append(metrics.CERTIFICATE_EXPIRY_METRIC.sample(certificate.read_expiry_time()))
             return MonitoringReport(
                 problem if health.listed else "the domain does not list this service", tuple(samples)
             )
 
         background_tasks = [
-            poll_for_new_tokens(domain, log.create_reporter("domain_directory_not_followed")),
+            poll_for_new_tokens(domain, log.create_throttled_logger("domain_directory_not_followed")),
             service_config.watch_module_addresses(
                 config_path,
                 schema.IdentityConfiguration,
                 lambda reloaded: client.set_addresses(reloaded.authentication, reloaded.remote_authentication),
-                log.create_reporter("configuration_not_followed"),
+                log.create_throttled_logger("configuration_not_followed"),
             ),
         ]
         if certificate is not None:
             log_renewal = partial(log.info, "certificate_renewed")
             background_tasks.append(
                 service_config.watch_certificate(
-                    certificate, log_renewal, log.create_reporter("certificate_not_followed")
+                    certificate, log_renewal, log.create_throttled_logger("certificate_not_followed")
                 )
             )
         monitoring = serve_monitoring(

@@ -6,21 +6,21 @@ from pathlib import Path
 
 from keystead.core.domain.state import derive_operator_id
 from keystead.core.identities.store import SEALING_KEYS_MIN_FORMAT_LEVEL
-from keystead.host.config.schema import IDENTITY_TRAIL_PREFIX
+from keystead.host.config.schema import IAM_AUDIT_TRAIL_DIRECTORY_PREFIX
 from keystead.host.system import HostClock, HostDisk, HostLog
 from keystead.identifiers import OperatorId
 from keystead.persistence.domain_directory import read_format_level
 from keystead.primitives.openssh import OperatorKey
-from keystead.services.authentication.audit_trail import ArchivedIdentityTrail, IdentityTrail
+from keystead.services.authentication.audit_trail import IdentityAuditTrail, IdentityTrailArchiverView
 
 
 def format_trail_directory_name(operator: OperatorId) -> str:
     """Return the name of the directory for the audit trail that the service with this operator ID signs."""
-    return f"{IDENTITY_TRAIL_PREFIX}{operator.hex()}"
+    return f"{IAM_AUDIT_TRAIL_DIRECTORY_PREFIX}{operator.hex()}"
 
 
 @contextmanager
-def open_identity_trail(directory: Path, key: OperatorKey, domain_directory: Path) -> Iterator[IdentityTrail]:
+def open_identity_trail(directory: Path, key: OperatorKey, domain_directory: Path) -> Iterator[IdentityAuditTrail]:
     """Open the authentication service's audit trail, which it signs with its operator key ``key``.
 
     Each operator key has its own audit trail below ``directory``. The format level is read from ``domain_directory``.
@@ -28,7 +28,7 @@ def open_identity_trail(directory: Path, key: OperatorKey, domain_directory: Pat
     trail_directory = directory / format_trail_directory_name(derive_operator_id(key.public))
     log = HostLog(trail_directory)
     try:
-        yield IdentityTrail(
+        yield IdentityAuditTrail(
             lambda: HostDisk(trail_directory),
             log,
             key,
@@ -39,7 +39,7 @@ def open_identity_trail(directory: Path, key: OperatorKey, domain_directory: Pat
         log.close_without_truncating()
 
 
-def open_trail_for_archiver(directory: Path, key: OperatorKey, domain_directory: Path) -> ArchivedIdentityTrail:
+def open_trail_for_archiver(directory: Path, key: OperatorKey, domain_directory: Path) -> IdentityTrailArchiverView:
     """Open the authentication service's audit trail so that the archiver can read and remove its files.
 
     The format level is read from ``domain_directory``.
@@ -48,7 +48,7 @@ def open_trail_for_archiver(directory: Path, key: OperatorKey, domain_directory:
         directory / format_trail_directory_name(derive_operator_id(key.public)),
         HostDisk(domain_directory, public=True),
     )
-    return ArchivedIdentityTrail(
+    return IdentityTrailArchiverView(
         lambda: HostDisk(trail_directory),
         HostLog(trail_directory),
         key,

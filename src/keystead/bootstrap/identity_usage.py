@@ -22,10 +22,10 @@ def build_last_use_store(
     domain_disk = HostDisk(Path(configuration.regions[0].domain_directory), public=True)
     return LastUseStore(
         tracker,
-        lambda: credentials.without_secrets.identities,
+        lambda: credentials.store_without_secrets.identities,
         lambda: HostDisk(Path(configuration.directory) / DIRECTORY_NAME),
         lambda: read_format_level(domain_disk),
-        log.create_reporter("register_not_shared"),
+        log.create_throttled_logger("register_not_shared"),
     )
 
 

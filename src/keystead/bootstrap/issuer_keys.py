@@ -14,7 +14,7 @@ from keystead.core.ports import Network
 from keystead.core.request_ids import RequestIdGenerator
 from keystead.host import service_names
 from keystead.primitives.randomness import SystemRandomness
-from keystead.services.authentication.audit_trail import ChangeRecorder, IdentityTrail
+from keystead.services.authentication.audit_trail import ChangeRecorder, IdentityAuditTrail
 from keystead.services.authentication.credentials import CredentialStore
 from keystead.services.authentication.identity_requests import IdentityRequestHandler
 from keystead.services.authentication.issuer_keys import IssuerKeyRefresher
@@ -26,7 +26,7 @@ def create_key_refresher(
     address: str,
     credentials: CredentialStore,
     lock_store: Callable[[ChangeRecorder], AbstractContextManager[CredentialStore]],
-    trail: IdentityTrail,
+    trail: IdentityAuditTrail,
     requests: IdentityRequestHandler,
     report: Callable[[str], object],
 ) -> IssuerKeyRefresher | None:
@@ -50,7 +50,7 @@ def create_key_refresher(
             locked.store(replace(stored, issuers=apply_fetched_keys(stored.issuers, url, keys)))
 
     refresher = IssuerKeyRefresher(
-        lambda: credentials.without_identities.issuers,
+        lambda: credentials.store_without_identities.issuers,
         lambda url: fetch_key_set(network, address, url),
         lambda url, keys: asyncio.to_thread(store_keys, url, keys),
         report,
@@ -59,12 +59,14 @@ def create_key_refresher(
     return refresher
 
 
-def list_fetch_samples(refresher: IssuerKeyRefresher | None, credentials: CredentialStore) -> Iterator[Sample]:
+def list_key_fetch_metric_samples(
+    refresher: IssuerKeyRefresher | None, credentials: CredentialStore
+) -> Iterator[Sample]:
     """Yield metric samples on whether the public keys of each identity provider could be fetched."""
     if refresher is not None:
         yield from refresher.list_samples()
         return
     yield fetch_report.NO_FETCHER_SAMPLE
-    for issuer in credentials.without_identities.issuers:
+    for issuer in credentials.store_without_identities.issuers:
         if issuer.is_fetched and not issuer.keys:  # otherwise another host may be fetching them
-            yield fetch_report.build_sample(fetch_report.WITHOUT_FETCHER, issuer.url)
+            yield fetch_report.build_sample(fetch_report.ISSUER_WITHOUT_FETCHER_SAMPLE_NAME, issuer.url)

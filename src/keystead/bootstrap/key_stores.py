@@ -36,7 +36,7 @@ from keystead.services.key_stores.proxy import XksBackend
 from keystead.services.key_stores.reconciliation import Reconciler
 from keystead.services.key_stores.registry import KeyStoreRegistry
 from keystead.services.key_stores.server import RequestHandler
-from keystead.transport.clients.registry_keys_client import RegistryKeysClient
+from keystead.transport.clients.registry_keys_client import KeyStoreRegistryKeysClient
 from keystead.transport.exchange import RequestConnection
 from keystead.transport.unix import UnixNetwork
 
@@ -66,10 +66,10 @@ async def _serve(configuration: schema.KeyStoresConfiguration, domain: domain_di
         configuration.metrics_port,
         group_may_connect=group,
     ):
-        await _serve_when_active(configuration, domain, sample_sources)
+        await _serve_while_holding_lease(configuration, domain, sample_sources)
 
 
-async def _serve_when_active(
+async def _serve_while_holding_lease(
     configuration: schema.KeyStoresConfiguration,
     domain: domain_directory.DomainDirectory,
     sample_sources: list[metrics.SampleSource],
@@ -80,9 +80,9 @@ async def _serve_when_active(
     """
     stopped = asyncio.create_task(wait_for_stop_signal())
     disk = system.HostDisk(Path(configuration.directory))
-    disk.hold()
+    disk.lock()
     randomness = SystemRandomness()
-    fetch_keys = _create_key_fetcher(configuration, domain)
+    fetch_keys = _create_registry_key_fetcher(configuration, domain)
     if not configuration.register:
         await _serve_key_stores(
             configuration, domain, sharing.open_registry(disk, randomness), fetch_keys, stopped, sample_sources
@@ -107,12 +107,12 @@ async def _serve_when_active(
         await lease.close()
 
 
-def _create_key_fetcher(
+def _create_registry_key_fetcher(
     configuration: schema.KeyStoresConfiguration, domain: domain_directory.DomainDirectory
 ) -> sharing.KeyFetcher:
     """Return a function that fetches the key store registry's encryption keys from the authentication service."""
     key = load_operator_identity(configuration.signing_key).key
-    client = RegistryKeysClient(
+    client = KeyStoreRegistryKeysClient(
         UnixNetwork(), configuration.authentication, key, lambda: domain.state, SystemRandomness()
     )
 
@@ -125,7 +125,9 @@ def _create_key_fetcher(
 
 async def _acquire_lease(lease: LeaseGuardedDatabase, file: SealedFile, fetch_keys: sharing.KeyFetcher) -> None:
     log = ServiceLog("keystores", system.HostClock())
-    await sharing.wait_until_readable(file, lease, fetch_keys, log.create_reporter("key_stores_not_opened", "warning"))
+    await sharing.wait_until_readable(
+        file, lease, fetch_keys, log.create_throttled_logger("key_stores_not_opened", "warning")
+    )
     await lease.acquire()
 
 
@@ -166,14 +168,14 @@ async def _serve_key_stores(
     network = UnixNetwork(group_may_connect=configuration.group_may_connect)
     async with asyncio.TaskGroup() as tasks:
         domain_task = tasks.create_task(
-            domain_directory.poll_for_new_tokens(domain, log.create_reporter("domain_directory_not_followed"))
+            domain_directory.poll_for_new_tokens(domain, log.create_throttled_logger("domain_directory_not_followed"))
         )
         reconciliation_task = tasks.create_task(reconciliation.run())
         with suppress(PeerUnavailable, Refusal, RepositoryError, OSError):  # reported below if they persist
             await sharing.use_newest_key(registry, fetch_keys)
         keys_task = tasks.create_task(
             sharing.poll_for_new_keys(
-                registry, fetch_keys, log.create_reporter("key_store_keys_not_followed", "warning")
+                registry, fetch_keys, log.create_throttled_logger("key_store_keys_not_followed", "warning")
             )
         )
         administration.fail_interrupted_connections()

@@ -8,7 +8,7 @@ from pathlib import Path
 from keystead.bootstrap.runtime import service_config
 from keystead.bootstrap.runtime.monitoring import serve_monitoring
 from keystead.bootstrap.runtime.process import ServiceLog, run_event_loop, serve_until_stopped
-from keystead.bootstrap.runtime.served_region import build_served_region, require_repository
+from keystead.bootstrap.runtime.served_region import build_served_region, require_readable_repository
 from keystead.core import metrics
 from keystead.core.ports import Network
 from keystead.core.protocols.authentication import KmipBatch
@@ -22,7 +22,7 @@ from keystead.persistence.domain_directory import poll_for_new_tokens
 from keystead.primitives.process_hardening import harden_process
 from keystead.primitives.randomness import SystemRandomness
 from keystead.services.kmip.application import KmipApplication
-from keystead.services.kmip.client_trust import ClientTrust
+from keystead.services.kmip.client_trust import TrustedClientCertificates
 from keystead.services.kmip.object_store import KmipObjectStore
 from keystead.services.kmip.operations import KmipOperations
 from keystead.services.kmip.server import KmipServer
@@ -41,7 +41,7 @@ def serve(config: Path) -> int:
     clock, randomness, network = system.HostClock(), SystemRandomness(), UnixNetwork()
     log = ServiceLog("kmip", clock)
     domains = service_config.load_pinned_domains(configuration.regions)
-    asyncio.run(require_repository(configuration.regions[0].repository))
+    asyncio.run(require_readable_repository(configuration.regions[0].repository))
     region = build_served_region(
         configuration.regions[0], domains, identity, network, clock, randomness, configuration.most_keys
     )
@@ -56,14 +56,14 @@ def serve(config: Path) -> int:
         clock,
         lambda operation, kind: log.log_throttled("error", "kmip_operation_failed", operation=operation, kind=kind),
     )
-    trust = ClientTrust(
+    trust = TrustedClientCertificates(
         partial(_fetch_certificates, network, addresses, identity),
         partial(load_tls_context, configuration.tls_cert, configuration.tls_key),
     )
-    server = KmipServer(application, trust, log.create_reporter("kmip_connection_refused", "warning"))
+    server = KmipServer(application, trust, log.create_throttled_logger("kmip_connection_refused", "warning"))
 
     def apply_configuration(reloaded: schema.KmipConfiguration) -> None:
-        service_config.make_address_updater({region.region: region.pool})(reloaded)
+        service_config.create_module_address_updater({region.region: region.pool})(reloaded)
         authentication.set_addresses(reloaded.authentication, reloaded.remote_authentication)
         addresses[:] = [reloaded.authentication, *reloaded.remote_authentication]
 
@@ -77,7 +77,7 @@ def serve(config: Path) -> int:
             *application.collect_samples(),
             *server.collect_samples(),
             *authentication.collect_samples(),
-            metrics.CERTIFICATE_EXPIRES.sample(certificate.read_expiry_time()),
+            metrics.CERTIFICATE_EXPIRY_METRIC.sample(certificate.read_expiry_time()),
         )
         return MonitoringReport(problem, samples)
 
@@ -86,13 +86,18 @@ def serve(config: Path) -> int:
             region.pool.run(),
             region.watch_standbys(log),
             authentication.run(),
-            trust.run(server.close_revoked_connections, log.create_reporter("kmip_clients_not_followed", "warning")),
-            poll_for_new_tokens(region.domain, log.create_reporter("domain_directory_not_followed")),
+            trust.run(
+                server.close_revoked_connections, log.create_throttled_logger("kmip_clients_not_followed", "warning")
+            ),
+            poll_for_new_tokens(region.domain, log.create_throttled_logger("domain_directory_not_followed")),
             service_config.watch_module_addresses(
-                config, schema.KmipConfiguration, apply_configuration, log.create_reporter("configuration_not_followed")
+                config,
+                schema.KmipConfiguration,
+                apply_configuration,
+                log.create_throttled_logger("configuration_not_followed"),
             ),
             service_config.watch_certificate(
-                certificate, apply_certificate, log.create_reporter("certificate_not_followed")
+                certificate, apply_certificate, log.create_throttled_logger("certificate_not_followed")
             ),
         ]
         monitoring = serve_monitoring(

@@ -37,7 +37,7 @@ from keystead.services.link.server import LinkServer
 from keystead.services.link.trust import LinkAuthenticator
 from keystead.transport.unix import BoundSocket, UnixNetwork, parse_socket_path
 
-_ESCROW_SOCKET_NAME: Final = "keeper"
+_ROOT_SECRET_SOCKET_NAME: Final = "keeper"  # noqa: S105 - not a secret
 """Name of the socket on which a module holds copies of other modules' root secrets."""
 
 
@@ -45,7 +45,7 @@ def serve(config: Path) -> int:
     """Run the link service until a signal stops it; raises OperatorError."""
     harden_process(strict=False)
     configuration = other_hosts.load_with_other_hosts(config, LinkConfiguration)
-    _reject_exposed_escrow_sockets(configuration)
+    _reject_exposed_root_secret_sockets(configuration)
     key = load_operator_identity(configuration.operator_key).key
     domain = load_pinned_domain(configuration.domain_directory, configuration.domain)
     run_event_loop(_serve(config, configuration, key, domain))
@@ -57,7 +57,7 @@ async def _serve(config: Path, configuration: LinkConfiguration, key: OperatorKe
     log = ServiceLog("link", clock)
     trust = LinkAuthenticator(key, domain.state)
     disk = HostDisk(Path(configuration.domain_directory), public=True, writer="link")
-    hosts = HostList(config, Path(configuration.domain_directory), disk, trust)
+    hosts = PeerHostList(config, Path(configuration.domain_directory), disk, trust)
     documents = DocumentSynchronizer(domain, DomainDocuments(disk), trust.set_domain_state, log, hosts.known)
     peers = PeerRegistry(trust, documents, partial(_bind_proxy_socket, configuration), randomness, log)
     listener = bind_listener(configuration.host, configuration.port, "choose another host or port in the configuration")
@@ -72,7 +72,7 @@ async def _serve(config: Path, configuration: LinkConfiguration, key: OperatorKe
             (
                 *(await readiness.build_report()).samples,
                 *(
-                    metrics.HOST_CONNECTED.sample(is_connected, host)
+                    metrics.HOST_CONNECTED_METRIC.sample(is_connected, host)
                     for host, is_connected in peers.get_connection_states().items()
                 ),
             ),
@@ -81,7 +81,7 @@ async def _serve(config: Path, configuration: LinkConfiguration, key: OperatorKe
     async with asyncio.TaskGroup() as tasks:
 
         async def apply_configuration(current: LinkConfiguration) -> None:
-            _reject_exposed_escrow_sockets(current)
+            _reject_exposed_root_secret_sockets(current)
             server.offers = current.offers
             if current.front_ends and not readiness_listeners:
                 readiness_listeners.append(await network.listen(current.front_ends, readiness.accept))
@@ -109,7 +109,7 @@ async def _serve(config: Path, configuration: LinkConfiguration, key: OperatorKe
         trust.close()
 
 
-class HostList:
+class PeerHostList:
     """Maintains the file that lists the domain's other hosts for all services on this host."""
 
     def __init__(self, config: Path, directory: Path, disk: HostDisk, trust: LinkAuthenticator) -> None:
@@ -118,7 +118,7 @@ class HostList:
         ``config`` is the link service's configuration file.
         """
         self._config, self._disk, self._trust = config, disk, trust
-        self._listed = other_hosts.read_hosts_from_link(directory)
+        self._listed = other_hosts.read_discovered_hosts(directory)
         self.known = KnownHosts({})
         with suppress(ValueError):  # the file was written by something else, and is invalid
             self.known = KnownHosts(_index_addresses_by_name(self._listed or []))
@@ -133,13 +133,13 @@ class HostList:
     def _update_list_file(self, configuration: LinkConfiguration, configured: other_hosts.PeerHostAddresses) -> None:
         modules = tuple(sorted(service for service in configuration.offers if service.startswith("module-")))
         self.known.own = links.HostAddress(configuration.address, modules) if configuration.address else None
-        self.known.apply_configured(_index_addresses_by_name(configured.hosts))
+        self.known.merge_configured_addresses(_index_addresses_by_name(configured.hosts))
         hosts = [
             other_hosts.PeerHost(name, host.address, list(host.modules))
-            for name, host in self.known.select_listed_hosts(self._trust.is_listed).items()
+            for name, host in self.known.select_hosts_in_domain(self._trust.is_other_host_in_domain).items()
         ]
         if hosts != self._listed:
-            self._disk.write(other_hosts.LINK_HOSTS_FILE, dump(other_hosts.PeerHostsFile(hosts)).encode())
+            self._disk.write(other_hosts.DISCOVERED_HOSTS_FILE, dump(other_hosts.PeerHostsFile(hosts)).encode())
             self._listed = hosts
 
 
@@ -148,7 +148,7 @@ def _index_addresses_by_name(hosts: Iterable[other_hosts.PeerHost]) -> dict[str,
 
 
 async def _watch_configuration(
-    hosts: HostList, apply: Callable[[LinkConfiguration], Awaitable[None]], log: ServiceLog
+    hosts: PeerHostList, apply: Callable[[LinkConfiguration], Awaitable[None]], log: ServiceLog
 ) -> None:
     """Reload and apply the configuration at every poll interval, until cancelled."""
     while True:
@@ -160,11 +160,11 @@ async def _watch_configuration(
             log.log_throttled("error", "configuration_not_followed", reason=reason)
 
 
-def _reject_exposed_escrow_sockets(configuration: LinkConfiguration) -> None:
+def _reject_exposed_root_secret_sockets(configuration: LinkConfiguration) -> None:
     """Raise ForbiddenError if the configuration exposes a socket that serves root secrets to other hosts."""
     for service, address in configuration.offers.items():
         path = parse_socket_path(address)
-        if _ESCROW_SOCKET_NAME in {path.name, path.suffix.removeprefix(".")}:
+        if _ROOT_SECRET_SOCKET_NAME in {path.name, path.suffix.removeprefix(".")}:
             raise ForbiddenError(
                 f"the socket of {service} serves security modules' root secrets, which must never leave their host",
                 "remove it from the configuration field offers",

@@ -28,7 +28,7 @@ from keystead.core.ports import Clock, Disk, Randomness
 from keystead.core.protocols.monitoring import MonitoringReport
 from keystead.core.text import decode_text, to_utf8
 from keystead.errors import DeviceUnavailable, FormatError, OperatorError, UsageError
-from keystead.host.config.schema import AUDIT_DIRECTORY, SLOT_NAME_BYTES, SLOT_NAME_FILE, ModuleConfiguration
+from keystead.host.config.schema import AUDIT_DIRECTORY, ROOT_SECRET_ID_BYTES, ROOT_SECRET_ID_FILE, ModuleConfiguration
 from keystead.host.config.toml_io import load
 from keystead.host.system import HostClock, HostDisk, HostLog
 from keystead.identifiers import DomainId
@@ -38,12 +38,12 @@ from keystead.services.security_module import monitoring, server
 from keystead.services.security_module.audit_export import AuditExportConnection
 from keystead.services.security_module.device import Hsm
 from keystead.services.security_module.event_log import EventLog
-from keystead.services.security_module.module import OperatingSystemServices, SecurityModule, TrustAnchors
+from keystead.services.security_module.module import OperatingSystemInterfaces, SecurityModule, TrustAnchors
 from keystead.services.security_module.state import memory_slot, module_file, store
-from keystead.services.security_module.state.device_slot import DeviceRootSlot
+from keystead.services.security_module.state.device_slot import DeviceRootSecretStorage
 from keystead.services.security_module.state.escrow import EscrowClients, EscrowConnection, RootSecretEscrow
-from keystead.services.security_module.state.root_slot import FileRootSlot, RootSlot
-from keystead.services.security_module.vault.rsa_keys import URGENT_NICENESS, BackgroundWorker, RsaKeyPool
+from keystead.services.security_module.state.root_slot import FileRootSecretStorage, RootSecretStorage
+from keystead.services.security_module.vault.rsa_keys import ON_DEMAND_THREAD_NICENESS, BackgroundWorker, RsaKeyPool
 from keystead.transport.clients.device_client import DeviceClient
 from keystead.transport.unix import UNIX_ADDRESS_SCHEME, UnixNetwork
 
@@ -69,7 +69,7 @@ def serve_with_randomness(configuration: ModuleConfiguration, randomness: Random
         disk = HostDisk(Path(configuration.directory))
         # Lock the directory before reading it: two processes of one module could each promise to install a different
         # successor of the same domain token.
-        disk.hold()
+        disk.lock()
         run_event_loop(_serve(configuration, attestation_verifier, disk, clock, randomness, event_log, hardening))
 
 
@@ -99,12 +99,12 @@ async def _serve(
     group = configuration.group_may_connect
     async with (
         serve_monitoring(monitoring_report, clock, configuration.monitoring, group_may_connect=group),
-        open_root_slot(configuration, disk, randomness, event_log) as slot,
+        open_root_secret_storage(configuration, disk, randomness, event_log) as slot,
     ):
         state_store = store.open_state_store(slot, disk, randomness)
         log = HostLog(Path(configuration.directory) / AUDIT_DIRECTORY)
-        host = OperatingSystemServices(clock, randomness, log, _halt)
-        rsa_keys = RsaKeyPool(BackgroundWorker(), BackgroundWorker(URGENT_NICENESS))
+        host = OperatingSystemInterfaces(clock, randomness, log, _request_shutdown)
+        rsa_keys = RsaKeyPool(BackgroundWorker(), BackgroundWorker(ON_DEMAND_THREAD_NICENESS))
         module = SecurityModule(state_store, pin, host, event_log, rsa_keys, trust_anchors)
         module.resume()
         started = partial(
@@ -147,7 +147,9 @@ async def _listen(
         # Log the start only after the signal handlers are installed, because a program that watches the log may send
         # SIGTERM as soon as it sees this line.
         asyncio.get_running_loop().call_soon(log_started)
-        partner_watcher = asyncio.create_task(watch_partner_domains(partners, _make_partner_reporter(event_log)))
+        partner_watcher = asyncio.create_task(
+            watch_partner_domains(partners, _create_partner_domain_error_logger(event_log))
+        )
         signing = asyncio.create_task(_sign_audit_trail_periodically(module))
         device_prober = asyncio.create_task(_probe_device_periodically(module))
         await wait_for_stop_signal()
@@ -160,7 +162,7 @@ async def _listen(
 async def _sign_audit_trail_periodically(module: SecurityModule) -> None:
     while True:
         await asyncio.sleep(AUDIT_SIGNING_INTERVAL_SECONDS)
-        module.sign_trail()
+        module.sign_audit_trail()
 
 
 async def _probe_device_periodically(module: SecurityModule) -> None:
@@ -170,11 +172,11 @@ async def _probe_device_periodically(module: SecurityModule) -> None:
         module.probe_device()
 
 
-def _make_partner_reporter(event_log: EventLog) -> Callable[[str], None]:
+def _create_partner_domain_error_logger(event_log: EventLog) -> Callable[[str], None]:
     return lambda reason: event_log.log_throttled("partners not followed", reason=reason)
 
 
-def _halt() -> None:
+def _request_shutdown() -> None:
     """Shut down cleanly. The supervisor then restarts the module from its durable state."""
     signal.raise_signal(signal.SIGTERM)
 
@@ -184,7 +186,7 @@ def load_attestation_verifier(files: Sequence[str], randomness: Randomness) -> R
     if not files:
         return UnconfiguredAttestationVerifier()
     # Imported only when needed, because the X.509 library takes 10 ms to load.
-    from keystead.primitives.certificates import read_roots  # noqa: PLC0415
+    from keystead.primitives.certificates import load_root_certificates  # noqa: PLC0415
     from keystead.services.security_module.attestation import AttestationVerifier  # noqa: PLC0415
 
     pem = []
@@ -197,7 +199,7 @@ def load_attestation_verifier(files: Sequence[str], randomness: Randomness) -> R
                 "specify a PEM file in the configuration field attestation_roots",
             ) from None
     try:
-        return AttestationVerifier(read_roots(b"\n".join(pem)), randomness)
+        return AttestationVerifier(load_root_certificates(b"\n".join(pem)), randomness)
     except FormatError as error:
         raise OperatorError(
             f"the roots of trust cannot be used: {error}", "specify PEM files with P-384 certificates"
@@ -217,9 +219,9 @@ def _read_pinned_domain_id(path: Path) -> DomainId | None:
 
 
 @asynccontextmanager
-async def open_root_slot(
+async def open_root_secret_storage(
     configuration: ModuleConfiguration, disk: Disk, randomness: Randomness, event_log: EventLog
-) -> AsyncIterator[RootSlot]:
+) -> AsyncIterator[RootSecretStorage]:
     """Open the storage of the module's root secret: a file, an HSM, or the memory of other modules.
 
     With storage in memory, this waits until another running module returns the secret. With an HSM, it waits until the
@@ -234,29 +236,31 @@ async def open_root_slot(
         listener = await UnixNetwork().listen(configuration.keeper, partial(EscrowConnection, escrow))
     try:
         if configuration.root_slot == "file":
-            yield _open_file_slot(disk, randomness)
+            yield _open_root_secret_file(disk, randomness)
         elif configuration.root_slot == "pkcs11":
-            async with _open_device_slot(configuration, event_log) as slot:
+            async with _open_root_secret_in_hsm(configuration, event_log) as slot:
                 yield slot
         else:
-            async with _open_memory_slot(configuration, disk, randomness, event_log) as slot:
+            async with _open_root_secret_in_memory(configuration, disk, randomness, event_log) as slot:
                 yield slot
     finally:
         if listener is not None:
             await listener.close()
 
 
-def _open_file_slot(disk: Disk, randomness: Randomness) -> RootSlot:
-    if disk.read(SLOT_NAME_FILE) is not None:
+def _open_root_secret_file(disk: Disk, randomness: Randomness) -> RootSecretStorage:
+    if disk.read(ROOT_SECRET_ID_FILE) is not None:
         raise OperatorError(
             "root_slot cannot be changed: this module stores its root secret only in memory",
             'set root_slot = "memory" again',
         )
-    return FileRootSlot(disk, randomness)
+    return FileRootSecretStorage(disk, randomness)
 
 
 @asynccontextmanager
-async def _open_device_slot(configuration: ModuleConfiguration, event_log: EventLog) -> AsyncIterator[RootSlot]:
+async def _open_root_secret_in_hsm(
+    configuration: ModuleConfiguration, event_log: EventLog
+) -> AsyncIterator[RootSecretStorage]:
     if not configuration.device:
         raise UsageError(
             "no hardware security module is configured for the module's root secret",
@@ -266,7 +270,7 @@ async def _open_device_slot(configuration: ModuleConfiguration, event_log: Event
     device = Hsm(client)
     try:
         while True:
-            slot = _try_device_slot(device, event_log)
+            slot = _try_open_root_secret_in_hsm(device, event_log)
             if slot is not None:
                 break
             await asyncio.sleep(DEVICE_RETRY_INTERVAL_SECONDS)
@@ -275,10 +279,10 @@ async def _open_device_slot(configuration: ModuleConfiguration, event_log: Event
         client.close()
 
 
-def _try_device_slot(device: Hsm, event_log: EventLog) -> RootSlot | None:
+def _try_open_root_secret_in_hsm(device: Hsm, event_log: EventLog) -> RootSecretStorage | None:
     """Return the storage for the module's root secret in an HSM, or None if the HSM does not respond."""
     try:
-        slot = DeviceRootSlot(device)
+        slot = DeviceRootSecretStorage(device)
         slot.load_secrets()
     except DeviceUnavailable as refusal:
         event_log.log_throttled("device awaited", reason=str(refusal))
@@ -287,10 +291,10 @@ def _try_device_slot(device: Hsm, event_log: EventLog) -> RootSlot | None:
 
 
 @asynccontextmanager
-async def _open_memory_slot(
+async def _open_root_secret_in_memory(
     configuration: ModuleConfiguration, disk: Disk, randomness: Randomness, event_log: EventLog
-) -> AsyncIterator[RootSlot]:
-    if FileRootSlot(disk, randomness).load_secrets():
+) -> AsyncIterator[RootSecretStorage]:
+    if FileRootSecretStorage(disk, randomness).load_secrets():
         raise OperatorError(
             "the module's root secret is in a file and cannot be moved to memory: copies of the disk may contain it",
             'add a new module with root_slot = "memory", and remove this one',
@@ -300,13 +304,13 @@ async def _open_memory_slot(
             "no other module is configured to hold a copy of this module's root secret",
             "set the configuration field keepers to a pattern that matches the other modules' keeper sockets",
         )
-    slot = memory_slot.MemoryRootSlot(
-        _load_or_create_slot_name(disk, randomness),
+    slot = memory_slot.MemoryRootSecretStorage(
+        _load_or_create_root_secret_name(disk, randomness),
         module_file.read_generation(disk),
         partial(module_file.can_open, disk),
         randomness,
     )
-    escrows = partial(_find_peer_escrow_addresses, configuration.keepers, configuration.keeper)
+    escrows = partial(_find_root_secret_peer_addresses, configuration.keepers, configuration.keeper)
     # ``own_user_only`` stops another local user (attacker T9 in the threat model) from collecting root secrets by
     # posing as a module that holds them in escrow.
     clients = EscrowClients(slot, UnixNetwork(own_user_only=True), escrows, randomness, event_log)
@@ -320,16 +324,16 @@ async def _open_memory_slot(
         await asyncio.gather(running, return_exceptions=True)
 
 
-def _load_or_create_slot_name(disk: Disk, randomness: Randomness) -> bytes:
+def _load_or_create_root_secret_name(disk: Disk, randomness: Randomness) -> bytes:
     """Return the random name under which other modules hold this module's root secret; the first start creates it."""
-    name = disk.read(SLOT_NAME_FILE)
+    name = disk.read(ROOT_SECRET_ID_FILE)
     if name is None:
-        name = randomness.token(SLOT_NAME_BYTES)
-        disk.write(SLOT_NAME_FILE, name)
+        name = randomness.token(ROOT_SECRET_ID_BYTES)
+        disk.write(ROOT_SECRET_ID_FILE, name)
     return name
 
 
-def _find_peer_escrow_addresses(pattern: str, own: str | None) -> frozenset[str]:
+def _find_root_secret_peer_addresses(pattern: str, own: str | None) -> frozenset[str]:
     """Return the sockets of the other modules that can hold this module's root secret.
 
     The module's own socket is excluded, because a copy in its own memory would be lost when it stops.

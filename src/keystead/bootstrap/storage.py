@@ -16,7 +16,7 @@ from aiohttp.web import Server
 from keystead.bootstrap.runtime import service_config
 from keystead.bootstrap.runtime.monitoring import serve_monitoring
 from keystead.bootstrap.runtime.process import ServiceLog, run_event_loop, wait_for_stop_signal
-from keystead.bootstrap.runtime.served_region import ServedRegion, build_served_region, require_repository
+from keystead.bootstrap.runtime.served_region import ServedRegion, build_served_region, require_readable_repository
 from keystead.core import metrics
 from keystead.core.ports import Clock
 from keystead.core.protocols.authentication import StorageBatch
@@ -24,7 +24,7 @@ from keystead.core.protocols.monitoring import MonitoringReport
 from keystead.host import system
 from keystead.host.config import other_hosts, request_quotas, schema
 from keystead.host.listener import load_certificate, open_listener, require_tls_unless_loopback
-from keystead.host.object_store import get_free_capacity, read_signer
+from keystead.host.object_store import get_free_capacity, load_request_signer
 from keystead.key_requests.admission import AdmissionController
 from keystead.persistence.domain_directory import poll_for_new_tokens
 from keystead.persistence.schema import SqlFormatLevelRepository
@@ -35,15 +35,15 @@ from keystead.services.storage.bucket_records import BucketRecordStore
 from keystead.services.storage.key_writer import PollingKeyWriter
 from keystead.services.storage.module_key_service import ModuleKeyService
 from keystead.services.storage.object_store import ObjectStore
-from keystead.services.storage.record_renewal import BucketRecordResealer, RenewRecords
+from keystead.services.storage.record_renewal import BucketRecordReencryptor, RenewRecords
 from keystead.services.storage.sweep import OrphanRecordSweeper
 from keystead.services.storage.ttl_cache import TtlCache
 from keystead.transport import unix
 from keystead.transport.clients.authentication_client import AuthenticationClient
-from keystead.transport.clients.record_renewal_client import renew_records
+from keystead.transport.clients.record_renewal_client import reseal_records
 
 _BackgroundTask: TypeAlias = Coroutine[object, object, None]
-_MAX_LINE_BYTES: Final = 32_768
+_MAX_HTTP_LINE_BYTES: Final = 32_768
 """Limit for a request line or header. It is high because presigned URLs contain session tokens."""
 _SHUTDOWN_TIMEOUT_SECONDS: Final = 30.0
 """How long requests in flight may continue when the service stops."""
@@ -78,7 +78,7 @@ def serve(config: Path) -> int:
     identity = service_config.load_operator_identity(configuration.operator_key)
     clock, randomness, network = system.HostClock(), SystemRandomness(), unix.UnixNetwork()
     log = ServiceLog("storage", clock)
-    store = _create_store_client(configuration, clock)
+    store = _create_object_store_client(configuration, clock)
     authentication = AuthenticationClient(
         network,
         configuration.authentication,
@@ -89,7 +89,7 @@ def serve(config: Path) -> int:
     )
     domains = service_config.load_pinned_domains(configuration.regions)
     for region in configuration.regions:
-        asyncio.run(require_repository(region.repository))
+        asyncio.run(require_readable_repository(region.repository))
     regions = [
         build_served_region(region, domains, identity, network, clock, randomness) for region in configuration.regions
     ]
@@ -100,10 +100,10 @@ def serve(config: Path) -> int:
         clock,
         randomness,
         configuration.domain_name,
-        partial(_read_format_level, [SqlFormatLevelRepository(region.database) for region in regions]),
+        partial(_read_lowest_format_level, [SqlFormatLevelRepository(region.database) for region in regions]),
         log.log_internal_error,
     )
-    renew = partial(renew_records, network, configuration.authentication, identity)
+    renew = partial(reseal_records, network, configuration.authentication, identity)
     background_tasks = [
         *_create_maintenance_tasks(store, renew, clock, log),
         *_create_connection_tasks(config, regions, authentication, log),
@@ -111,7 +111,7 @@ def serve(config: Path) -> int:
     if certificate is not None:
         log_renewal, log_failure = (
             partial(log.info, "certificate_renewed"),
-            log.create_reporter("certificate_not_followed"),
+            log.create_throttled_logger("certificate_not_followed"),
         )
         background_tasks.append(service_config.watch_certificate(certificate, log_renewal, log_failure))
     with open_listener(configuration.listener, configuration.host, configuration.port) as listener:
@@ -128,8 +128,8 @@ def serve(config: Path) -> int:
     return 0
 
 
-def _create_store_client(configuration: schema.StorageConfiguration, clock: Clock) -> ObjectStore:
-    signer = read_signer(Path(configuration.object_store_credentials), configuration.object_store_region)
+def _create_object_store_client(configuration: schema.StorageConfiguration, clock: Clock) -> ObjectStore:
+    signer = load_request_signer(Path(configuration.object_store_credentials), configuration.object_store_region)
     directory = configuration.object_store_folder
     return ObjectStore(
         configuration.object_store, signer, clock, partial(get_free_capacity, Path(directory)) if directory else None
@@ -150,7 +150,7 @@ def _create_key_service(
     return ModuleKeyService(admission, executions)
 
 
-async def _read_format_level(repositories: Sequence[SqlFormatLevelRepository]) -> int:
+async def _read_lowest_format_level(repositories: Sequence[SqlFormatLevelRepository]) -> int:
     """Return the lowest format level of all regions."""
     return min([await repository.read_level() for repository in repositories])
 
@@ -158,8 +158,8 @@ async def _read_format_level(repositories: Sequence[SqlFormatLevelRepository]) -
 def _create_http_server(application: StorageApplication, log: ServiceLog) -> Server:
     return Server(
         application,
-        max_line_size=_MAX_LINE_BYTES,
-        max_field_size=_MAX_LINE_BYTES,
+        max_line_size=_MAX_HTTP_LINE_BYTES,
+        max_field_size=_MAX_HTTP_LINE_BYTES,
         access_log=None,
         auto_decompress=False,
         logger=_create_server_logger(log.log_internal_error),
@@ -173,10 +173,10 @@ def _create_maintenance_tasks(
 
     One re-encrypts bucket records under the newest key, and the other deletes orphaned records.
     """
-    renewal = BucketRecordResealer(store, BucketRecordStore(store, TtlCache(store, clock)), renew)
+    renewal = BucketRecordReencryptor(store, BucketRecordStore(store, TtlCache(store, clock)), renew)
     return [
-        renewal.run(log.create_reporter("bucket_records_not_renewed")),
-        OrphanRecordSweeper(store, clock).run(log.create_reporter("sweep_failed")),
+        renewal.run(log.create_throttled_logger("bucket_records_not_renewed")),
+        OrphanRecordSweeper(store, clock).run(log.create_throttled_logger("sweep_failed")),
     ]
 
 
@@ -184,19 +184,19 @@ def _create_connection_tasks(
     config: Path, regions: Sequence[ServedRegion], authentication: AuthenticationClient, log: ServiceLog
 ) -> list[_BackgroundTask]:
     """Return the tasks that maintain the connections to other services, and reload their addresses."""
-    update_modules = service_config.make_address_updater({served.region: served.pool for served in regions})
+    update_modules = service_config.create_module_address_updater({served.region: served.pool for served in regions})
 
     def apply_configuration(reloaded: schema.StorageConfiguration) -> None:
         update_modules(reloaded)
         authentication.set_addresses(reloaded.authentication, reloaded.remote_authentication)
 
-    log_failure = log.create_reporter("configuration_not_followed")
+    log_failure = log.create_throttled_logger("configuration_not_followed")
     return [
         *(region.pool.run() for region in regions),
         *(region.watch_standbys(log) for region in regions),
         authentication.run(),
         *(
-            poll_for_new_tokens(region.domain, log.create_reporter("domain_directory_not_followed"))
+            poll_for_new_tokens(region.domain, log.create_throttled_logger("domain_directory_not_followed"))
             for region in regions
         ),
         service_config.watch_module_addresses(config, schema.StorageConfiguration, apply_configuration, log_failure),
@@ -209,7 +209,10 @@ async def _build_monitoring_report(
     reachable = [await region.pool.has_responsive_module() for region in regions]
     problem = "" if all(reachable) else "no module of a region answers"
     samples = [
-        *(metrics.REQUESTS.sample(count, *labels) for labels, count in application.request_counts.items()),
+        *(
+            metrics.FRONT_END_REQUESTS_METRIC.sample(count, *labels)
+            for labels, count in application.request_counts.items()
+        ),
         *authentication.collect_samples(),
     ]
     return MonitoringReport(problem, tuple(samples))

@@ -89,7 +89,7 @@ host.app.add_typer(host_service.app)
 
 
 @app.command("env")
-def env(*, data: DataOption = DEFAULT_DATA_DIRECTORY, as_json: JsonOption = False) -> None:
+def print_environment(*, data: DataOption = DEFAULT_DATA_DIRECTORY, as_json: JsonOption = False) -> None:
     """Print the environment variables for AWS clients. Usage: eval "$(keystead env)"."""
     from keystead.admin.provision.up import show_environment
 
@@ -97,11 +97,11 @@ def env(*, data: DataOption = DEFAULT_DATA_DIRECTORY, as_json: JsonOption = Fals
 
 
 app.command()(login.login)
-app.command("signer")(login.signer)
+app.command("signer")(login.create_local_access_key)
 
 
 @app.command("console")
-def console(
+def serve_console_page(
     *,
     profile: ProfileOption = None,
     region: RegionOption = None,
@@ -120,7 +120,7 @@ def console(
 
 
 @app.command("client-model")
-def client_model(
+def install_client_model(
     *,
     directory: Annotated[
         Path, typer.Option(metavar="DIRECTORY", help="Directory from which boto3 and the AWS CLI load service models.")
@@ -134,7 +134,7 @@ def client_model(
 
 
 @app.command("status")
-def status(*, data: DataOption = DEFAULT_DATA_DIRECTORY, as_json: JsonOption = False) -> None:
+def show_host_status(*, data: DataOption = DEFAULT_DATA_DIRECTORY, as_json: JsonOption = False) -> None:
     """Show the modules, the domain version and the number of keys. Exits with 0 if keys can be used."""
     from keystead.admin.status.host_status import show_status
 
@@ -142,7 +142,7 @@ def status(*, data: DataOption = DEFAULT_DATA_DIRECTORY, as_json: JsonOption = F
 
 
 @app.command("health")
-def health(
+def check_health(
     *,
     config: Annotated[Path, typer.Option(help="The service's configuration file (TOML).")],
     live: Annotated[bool, typer.Option("--live", help="Only check whether the process responds.")] = False,
@@ -159,7 +159,7 @@ def health(
 
 
 @app.command("identify")
-def identify(
+def print_module_fingerprint(
     address: Annotated[str, typer.Argument(help="Address of the module, such as unix:run/module-1.sock.")],
     *,
     as_json: JsonOption = False,
@@ -171,7 +171,7 @@ def identify(
 
 
 app.command()(backup.restore)
-app.command("usage")(audit.usage)
+app.command("usage")(audit.count_requests)
 
 
 @app.command()

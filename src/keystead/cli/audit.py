@@ -98,7 +98,7 @@ def verify(
     raise typer.Exit(verify_trails(source, tuple(trail or ()), archive, tuple(head or ()), as_json=as_json))
 
 
-def usage(  # noqa: PLR0913, options of a command
+def count_requests(  # noqa: PLR0913, options of a command
     *,
     key: KeyFilterOption = "",
     principal: PrincipalFilterOption = "",

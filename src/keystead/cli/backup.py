@@ -54,7 +54,7 @@ def verify(archive: BackupFileArgument, *, as_json: JsonOption = False) -> None:
 
 
 @app.command("continuous")
-def continuous(
+def configure_continuous_backup(
     *,
     data: DataOption = DEFAULT_DATA_DIRECTORY,
     to: Annotated[
@@ -99,11 +99,13 @@ def restore(
 ) -> None:
     """Restore a backup to a data directory, which must be new or empty."""
     if changes_from is not None:
-        from keystead.admin.backup.commands import restore_with_changes
-        from keystead.admin.backup.continuous import parse_change_source
+        from keystead.admin.backup.commands import restore_with_continuous_backup
+        from keystead.admin.backup.continuous import parse_replay_options
 
-        source = parse_change_source(changes_from, s3_settings, until)
-        raise typer.Exit(restore_with_changes(archive, data, against, source, dry_run=dry_run, as_json=as_json))
+        source = parse_replay_options(changes_from, s3_settings, until)
+        raise typer.Exit(
+            restore_with_continuous_backup(archive, data, against, source, dry_run=dry_run, as_json=as_json)
+        )
     if until is not None or s3_settings is not None:
         raise UsageError(
             "--until and --s3-settings apply only to a continuous backup", "specify its target with --changes-from"

@@ -30,15 +30,15 @@ def show(
 
 
 @app.command("status")
-def status(*, data: DataOption = DEFAULT_DATA_DIRECTORY, as_json: JsonOption = False) -> None:
+def show_member_versions(*, data: DataOption = DEFAULT_DATA_DIRECTORY, as_json: JsonOption = False) -> None:
     """Show each module's domain version. Exits with 6 while a change is pending or a member is unavailable."""
-    from keystead.admin.domain.overview import show_installation
+    from keystead.admin.domain.overview import show_domain_status
 
-    raise typer.Exit(show_installation(data, as_json=as_json))
+    raise typer.Exit(show_domain_status(data, as_json=as_json))
 
 
 @app.command("history")
-def history(
+def list_versions(
     *,
     data: DataOption = DEFAULT_DATA_DIRECTORY,
     domain_directory: DomainDirectoryOption = None,

@@ -135,9 +135,9 @@ def add_host(
     application: Annotated[Path, typer.Argument(help="The application file that keystead join wrote on the new host.")],
 ) -> None:
     """Add a host's security module and service operators. Compare the fingerprint with the one the host printed."""
-    from keystead.admin.provision.join_hosts import read_application
+    from keystead.admin.provision.join_hosts import read_join_request
 
-    _request_change(context, lambda *_: read_application(application)[1])
+    _request_change(context, lambda *_: read_join_request(application)[1])
 
 
 @app.command("remove-host")
@@ -257,7 +257,7 @@ def set_attributes(
 
 
 @app.command("demand-attributes")
-def demand_attributes(
+def require_attributes(
     context: typer.Context,
     of: Annotated[
         PlacementAttributeScope,
@@ -291,23 +291,25 @@ def drop_domain_key(
 
 
 @app.command("renew-holder")
-def renew_holder(context: typer.Context, address: ModuleAddressArgument) -> None:
+def renew_sealing_key(context: typer.Context, address: ModuleAddressArgument) -> None:
     """Replace the key pair with which one member, such as the recovery member, receives domain keys."""
-    from keystead.core.domain.change_request import RenewHolder
+    from keystead.core.domain.change_request import RenewSealingKey
 
-    _request_change(context, lambda _, peers: RenewHolder(peers.fetch_offer(address)))
+    _request_change(context, lambda _, peers: RenewSealingKey(peers.fetch_proposed_sealing_key(address)))
 
 
 @app.command("record-destruction")
-def record_destruction(context: typer.Context, address: ModuleAddressArgument) -> None:
+def record_sealing_key_destruction(context: typer.Context, address: ModuleAddressArgument) -> None:
     """Make a removed module destroy the private key that decrypts domain keys, and record its signed confirmation."""
-    from keystead.core.domain.change_request import RecordDestruction
+    from keystead.core.domain.change_request import RecordSealingKeyDestruction
 
-    _request_change(context, lambda _, peers: RecordDestruction(peers.request_destruction(address)))
+    _request_change(
+        context, lambda _, peers: RecordSealingKeyDestruction(peers.request_sealing_key_destruction(address))
+    )
 
 
 @app.command("abandon")
-def abandon(
+def abandon_pending_change(
     context: typer.Context,
     lost: Annotated[
         list[str] | None,
@@ -327,7 +329,7 @@ def abandon(
 
 
 @app.command("discard-damaged")
-def discard_damaged(
+def discard_damaged_key_data(
     context: typer.Context,
     keys: Annotated[list[str], typer.Argument(help="IDs or ARNs of the customer keys with damaged records.")],
 ) -> None:

@@ -12,7 +12,7 @@ import typer
 from keystead.cli.options import DevicesOption, FingerprintOption, JsonOption, NewDataOption
 from keystead.core.operations.quotas import MAX_KEYS_PER_ACCOUNT
 from keystead.errors import UsageError
-from keystead.host.config.production import IDENTITY_PORT, STORAGE_PORT, Layout
+from keystead.host.config.production import IDENTITY_PORT, STORAGE_PORT, DeploymentLayout
 from keystead.host.config.schema import DEFAULT_AUDIT_RETENTION_DAYS, KMIP_PORT
 from keystead.host.config.service_table import TlsServerSettings
 from keystead.host.cores import ALL_CORES, MIN_INITIAL_MODULES
@@ -27,7 +27,7 @@ RootOption = Annotated[
     typer.Option(metavar="DIRECTORY", resolve_path=True, help="Root directory of the host, such as that of an image."),
 ]
 LayoutOption = Annotated[
-    Layout, typer.Option(help="What runs the services. This determines which users own the files.")
+    DeploymentLayout, typer.Option(help="What runs the services. This determines which users own the files.")
 ]
 StrictOption = Annotated[
     bool, typer.Option(help="Whether modules refuse to start on a host that cannot protect their memory.")
@@ -198,7 +198,7 @@ def accept(
 
 
 @app.command("password")
-def password(
+def update_database_password(
     file: Annotated[Path, typer.Argument(help="File with the new password of the database.")],
     *,
     root: RootOption = Path("/"),
@@ -211,7 +211,7 @@ def password(
 
 
 @app.command("cores")
-def cores(
+def set_core_count(
     number: Annotated[
         int | None, typer.Argument(min=1, help="Number of cores.", show_default="all that the host allows")
     ] = None,
@@ -392,7 +392,7 @@ def init(  # noqa: PLR0913, options of a command
             min=1, metavar="NUMBER", help="Number of operators who must sign a change.", show_default="more than half"
         ),
     ] = None,
-    layout: LayoutOption = Layout.SYSTEMD,
+    layout: LayoutOption = DeploymentLayout.SYSTEMD,
     root: RootOption = Path("/"),
     region: Annotated[str | None, typer.Option(help="Region of the keys.", show_default="us-east-1")] = None,
     account_id: Annotated[
@@ -504,7 +504,7 @@ def join(  # noqa: PLR0913, options of a command
     *,
     name: Annotated[str, typer.Option(help="Name of this host in the domain.")],
     address: LinkAddress,
-    layout: LayoutOption = Layout.SYSTEMD,
+    layout: LayoutOption = DeploymentLayout.SYSTEMD,
     root: RootOption = Path("/"),
     modules: Annotated[
         int | None, typer.Option(min=1, max=64, help="Number of security modules.", show_default="one per two cores")

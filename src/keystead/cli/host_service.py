@@ -15,7 +15,7 @@ app = typer.Typer(name="add-service", help="Set up and start another service on 
 
 
 @app.command("storage")
-def storage(
+def add_storage_service(
     *,
     object_store: Annotated[str, typer.Option(metavar="URL", help="The S3-compatible store that holds the objects.")],
     object_store_credentials: Annotated[
@@ -44,7 +44,7 @@ def storage(
 
 
 @app.command("identity")
-def identity(
+def add_identity_service(
     *,
     identity_tls_cert: IdentityTlsCert = None,
     identity_tls_key: IdentityTlsKey = None,
@@ -69,7 +69,7 @@ def identity(
 
 
 @app.command("kmip")
-def kmip(  # noqa: PLR0913, options of a command
+def add_kmip_service(  # noqa: PLR0913, options of a command
     *,
     kmip_port: host.KmipPort = None,
     kmip_tls_name: host.KmipTlsName = None,
@@ -92,7 +92,7 @@ def kmip(  # noqa: PLR0913, options of a command
 
 
 @app.command("events")
-def events(*, root: RootOption = Path("/"), as_json: JsonOption = False) -> None:
+def add_event_reader(*, root: RootOption = Path("/"), as_json: JsonOption = False) -> None:
     """Add the event reader, so that accounts can look up who used their keys. Restarts the modules one at a time."""
     from keystead.admin.provision.add_service import ServiceOptions, add_service
 
@@ -100,7 +100,7 @@ def events(*, root: RootOption = Path("/"), as_json: JsonOption = False) -> None
 
 
 @app.command("fetcher")
-def fetcher(
+def add_issuer_key_fetcher(
     *,
     issuer_host: Annotated[
         list[str],
@@ -117,7 +117,7 @@ def fetcher(
 
 
 @app.command("audit")
-def audit(
+def add_audit_archiver(
     *,
     audit_archive: Annotated[
         list[str],
@@ -140,7 +140,7 @@ def audit(
 
 
 @app.command("keystores")
-def keystores(*, root: RootOption = Path("/"), as_json: JsonOption = False) -> None:
+def add_key_store_service(*, root: RootOption = Path("/"), as_json: JsonOption = False) -> None:
     """Add the key store service for /etc/keystead/key-stores.toml. Restarts the services that use it, one by one."""
     from keystead.admin.provision.add_service import ServiceOptions, add_service
 

@@ -47,9 +47,9 @@ def create(  # noqa: PLR0913, options of a command
 ) -> None:
     """Create a key and print its ARN. Fails if the name is in use."""
     from keystead.admin.client.connection import ConnectionOptions
-    from keystead.admin.client.key_changes import NewKey, create_key, read_policy_file
+    from keystead.admin.client.key_changes import CreateKeyOptions, create_key, read_policy_file
 
-    key = NewKey(
+    key = CreateKeyOptions(
         name=name,
         description=description,
         spec=spec,
@@ -105,10 +105,10 @@ def rotate(
 ) -> None:
     """Give a key new key material. Data that was encrypted earlier can still be decrypted."""
     from keystead.admin.client.connection import ConnectionOptions
-    from keystead.admin.client.key_changes import change_key
+    from keystead.admin.client.key_changes import run_key_operation
 
     options = ConnectionOptions(profile, region, data)
-    raise typer.Exit(change_key(options, key, "RotateKeyOnDemand", "rotated", as_json=as_json))
+    raise typer.Exit(run_key_operation(options, key, "RotateKeyOnDemand", "rotated", as_json=as_json))
 
 
 @app.command()
@@ -122,10 +122,10 @@ def disable(
 ) -> None:
     """Block every use of a key until it is enabled again."""
     from keystead.admin.client.connection import ConnectionOptions
-    from keystead.admin.client.key_changes import change_key
+    from keystead.admin.client.key_changes import run_key_operation
 
     options = ConnectionOptions(profile, region, data)
-    raise typer.Exit(change_key(options, key, "DisableKey", "disabled", as_json=as_json))
+    raise typer.Exit(run_key_operation(options, key, "DisableKey", "disabled", as_json=as_json))
 
 
 @app.command()
@@ -139,10 +139,10 @@ def enable(
 ) -> None:
     """Allow a disabled key to be used again."""
     from keystead.admin.client.connection import ConnectionOptions
-    from keystead.admin.client.key_changes import change_key
+    from keystead.admin.client.key_changes import run_key_operation
 
     options = ConnectionOptions(profile, region, data)
-    raise typer.Exit(change_key(options, key, "EnableKey", "enabled", as_json=as_json))
+    raise typer.Exit(run_key_operation(options, key, "EnableKey", "enabled", as_json=as_json))
 
 
 @app.command()

@@ -64,7 +64,7 @@ def login(  # noqa: PLR0913, options of a command
     raise typer.Exit(sign_in(options, as_json=as_json))
 
 
-def signer(
+def create_local_access_key(
     *,
     register: Annotated[
         str, typer.Option(metavar="NAME", help="Also register the key on this host, for user/NAME, root or an ARN.")
@@ -73,6 +73,6 @@ def signer(
     as_json: JsonOption = False,
 ) -> None:
     """Create an access key whose secret stays on this machine, for KMS keys that require their owner's signature."""
-    from keystead.admin.iam.signer import create_signer
+    from keystead.admin.iam.signer import create_signer_access_key
 
-    raise typer.Exit(create_signer(register, data, as_json=as_json))
+    raise typer.Exit(create_signer_access_key(register, data, as_json=as_json))

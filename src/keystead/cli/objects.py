@@ -50,12 +50,12 @@ def decrypt(
     as_json: JsonOption = False,
 ) -> None:
     """Download and decrypt an object without the storage service. You need permission to decrypt with its KMS key."""
-    from keystead.host.object_store import read_signer, require_packages
+    from keystead.host.object_store import load_request_signer, require_packages
 
     require_packages()
     from keystead.admin.objects.decrypt import decrypt_object, parse_object_url
 
-    signer = read_signer(credentials, region)
+    signer = load_request_signer(credentials, region)
     raise typer.Exit(
         decrypt_object(parse_object_url(source, version_id), target, object_store, signer, as_json=as_json)
     )
@@ -73,9 +73,9 @@ def check_store(
     as_json: JsonOption = False,
 ) -> None:
     """Test the object store features that the storage service needs, in temporary buckets. Report what is safe."""
-    from keystead.host.object_store import read_signer, require_packages
+    from keystead.host.object_store import load_request_signer, require_packages
 
     require_packages()
     from keystead.admin.objects.store_check.command import check_store
 
-    raise typer.Exit(check_store(object_store, read_signer(credentials, region), as_json=as_json))
+    raise typer.Exit(check_store(object_store, load_request_signer(credentials, region), as_json=as_json))

@@ -53,7 +53,7 @@ def sign(
 
 
 @app.command("gather")
-def gather(
+def combine_signatures(
     request: RequestFileArgument,
     signatures: Annotated[list[Path], typer.Argument(help="Signature files (.sig) for the request.")],
     *,

@@ -13,7 +13,7 @@ app = typer.Typer(name="policy", help="Evaluate policies and grants.", no_args_i
 
 
 @app.callback()
-def _keep_as_group() -> None:
+def _force_subcommand_mode() -> None:
     """Do nothing. Without a callback, Typer would collapse a group that has one command into that command."""
 
 

@@ -145,7 +145,7 @@ def update(  # noqa: PLR0913, options of a command
 
 
 @app.command("key")
-def key(
+def create_key_for_principal(
     name: PrincipalNameArgument,
     *,
     public: Annotated[
@@ -166,7 +166,7 @@ def key(
 
 
 @app.command("session")
-def session(
+def create_temporary_credentials(
     name: PrincipalNameArgument,
     *,
     session_name: Annotated[str, typer.Option("--name", help="Name of the session, for roles.")] = "",

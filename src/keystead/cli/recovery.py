@@ -30,7 +30,7 @@ app = typer.Typer(
 
 
 @app.command("make")
-def make(
+def make_recovery_member(
     medium: MediumArgument,
     *,
     data: DataOption = DEFAULT_DATA_DIRECTORY,
@@ -51,7 +51,7 @@ def make(
 
 
 @app.command("offer")
-def offer(
+def propose_sealing_key(
     medium: MediumArgument,
     *,
     data: DataOption = DEFAULT_DATA_DIRECTORY,
@@ -63,14 +63,16 @@ def offer(
 ) -> None:
     """Write a new public key with which the recovery member receives domain keys. Needed after drop-domain-key."""
     from keystead.admin.domain.documents import DomainDocumentLocation
-    from keystead.admin.recovery.commands import RecoveryMemberFiles, write_offer
+    from keystead.admin.recovery.commands import RecoveryMemberFiles, write_proposed_sealing_key
 
     source = DomainDocumentLocation(data=data, directory=domain_directory, domain=domain)
-    raise typer.Exit(write_offer(RecoveryMemberFiles(medium, passphrase_file), source, output, as_json=as_json))
+    raise typer.Exit(
+        write_proposed_sealing_key(RecoveryMemberFiles(medium, passphrase_file), source, output, as_json=as_json)
+    )
 
 
 @app.command("attest")
-def attest(
+def confirm_sealing_key_destruction(
     medium: MediumArgument,
     *,
     data: DataOption = DEFAULT_DATA_DIRECTORY,
@@ -85,10 +87,12 @@ def attest(
     If the member was removed from the domain, its current key is destroyed too.
     """
     from keystead.admin.domain.documents import DomainDocumentLocation
-    from keystead.admin.recovery.commands import RecoveryMemberFiles, write_attestation
+    from keystead.admin.recovery.commands import RecoveryMemberFiles, write_destruction_confirmation
 
     source = DomainDocumentLocation(data=data, directory=domain_directory, domain=domain)
-    raise typer.Exit(write_attestation(RecoveryMemberFiles(medium, passphrase_file), source, output, as_json=as_json))
+    raise typer.Exit(
+        write_destruction_confirmation(RecoveryMemberFiles(medium, passphrase_file), source, output, as_json=as_json)
+    )
 
 
 @app.command()

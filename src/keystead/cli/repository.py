@@ -27,7 +27,7 @@ def move(
 
 
 @app.command("losses")
-def losses(*, data: DataOption = DEFAULT_DATA_DIRECTORY, as_json: JsonOption = False) -> None:
+def show_lost_changes(*, data: DataOption = DEFAULT_DATA_DIRECTORY, as_json: JsonOption = False) -> None:
     """Show the committed changes that the database has lost, and the affected keys."""
     from keystead.admin.repository.lost_changes import show_losses
 

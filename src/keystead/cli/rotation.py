@@ -26,7 +26,7 @@ app = typer.Typer(name="rotation", help="Rotate domain keys without downtime.", 
 
 
 @app.command("status")
-def status(
+def show_progress(
     *,
     data: DataOption = DEFAULT_DATA_DIRECTORY,
     as_json: JsonOption = False,

@@ -12,7 +12,7 @@ app = typer.Typer(name="shred", help="Create and verify receipts for shredded ke
 
 
 @app.command("receipt")
-def receipt(
+def write_receipt(
     key_id: Annotated[str, typer.Argument(help="ID of the shredded key.")],
     *,
     data: DataOption = DEFAULT_DATA_DIRECTORY,

@@ -11,7 +11,7 @@ app = typer.Typer(name="upgrade", help="Upgrade without downtime, or roll an upg
 
 
 @app.command("status")
-def status(*, data: DataOption = DEFAULT_DATA_DIRECTORY, as_json: JsonOption = False) -> None:
+def show_upgrade_status(*, data: DataOption = DEFAULT_DATA_DIRECTORY, as_json: JsonOption = False) -> None:
     """Show which older version you can still roll back to. Exits with 6 until the upgrade is finished."""
     from keystead.admin.provision.format_upgrade import show_upgrade
 
@@ -19,7 +19,7 @@ def status(*, data: DataOption = DEFAULT_DATA_DIRECTORY, as_json: JsonOption = F
 
 
 @app.command("host")
-def host(
+def upgrade_this_host(
     *,
     back: Annotated[bool, typer.Option("--back", help="Roll back to the previous version.")] = False,
     as_json: JsonOption = False,

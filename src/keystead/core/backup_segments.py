@@ -26,7 +26,7 @@ class SegmentReference(msgspec.Struct, frozen=True, array_like=True):
     hash: bytes
 
 
-EMPTY_SEGMENT_LINK: Final = SegmentReference(0, b"")
+NO_SEGMENT_REFERENCE: Final = SegmentReference(0, b"")
 
 
 class SegmentChain(msgspec.Struct, frozen=True, array_like=True):

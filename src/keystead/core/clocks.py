@@ -17,7 +17,7 @@ import msgspec
 from keystead.core.protocols.proof import MAX_CLOCK_SKEW_MS
 from keystead.core.protocols.sigv4.verification import MAX_REQUEST_TIME_SKEW_MS
 
-MAX_USABLE_OFFSET_MS: Final = MAX_REQUEST_TIME_SKEW_MS
+MAX_TOLERATED_CLOCK_OFFSET_MS: Final = MAX_REQUEST_TIME_SKEW_MS
 """A host whose clock is off by more than this rejects clients' signatures."""
 MAX_HOST_SKEW_MS: Final = MAX_CLOCK_SKEW_MS
 """Allowed difference between the clocks of two hosts. Modules allow the same skew when they check the time at which a
@@ -42,7 +42,7 @@ class ClockOffset(msgspec.Struct, frozen=True):
 
     def agrees_with(self, other: "ClockOffset") -> bool:
         """Whether the two clocks are certain to differ by no more than request signatures tolerate."""
-        return max(self.most - other.least, other.most - self.least) <= MAX_USABLE_OFFSET_MS
+        return max(self.most - other.least, other.most - self.least) <= MAX_TOLERATED_CLOCK_OFFSET_MS
 
 
 class HostClockReport(msgspec.Struct, frozen=True):
@@ -68,13 +68,13 @@ def should_stop_serving(hosts: Sequence[HostClockReport | None], database: Clock
 
     ``hosts`` has an item for every other host of the domain, which is None if that host did not respond.
     """
-    if database is None or abs(database.minimum_offset) <= MAX_USABLE_OFFSET_MS:
+    if database is None or abs(database.minimum_offset) <= MAX_TOLERATED_CLOCK_OFFSET_MS:
         return False
     witnesses = [
         host
         for host in hosts
         if host is not None
-        and abs(host.offset.minimum_offset) > MAX_USABLE_OFFSET_MS
+        and abs(host.offset.minimum_offset) > MAX_TOLERATED_CLOCK_OFFSET_MS
         and host.offset.agrees_with(database)
     ]
     is_majority = len(witnesses) >= MIN_HOSTS_TO_CONFIRM_CLOCK and 2 * len(witnesses) > len(hosts)

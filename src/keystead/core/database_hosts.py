@@ -11,7 +11,7 @@ from typing import Final, Literal
 import msgspec
 
 from keystead.core.domain.state import DomainState, Permission
-from keystead.core.protocols.introductions import DatabaseHostAnnouncement, verify_introduction
+from keystead.core.protocols.introductions import DatabaseHostAnnouncement, verify_database_host_announcement
 from keystead.errors import NotPermitted
 from keystead.identifiers import OperatorId
 
@@ -23,7 +23,7 @@ LOCAL_ETCD_PORT: Final = 7605
 """The port on which etcd listens for clients, on the loopback address."""
 
 
-class AcceptedHost(msgspec.Struct, frozen=True):
+class VerifiedDatabaseHost(msgspec.Struct, frozen=True):
     """Another database host whose signed announcement (``introduction``) was accepted. It is never replaced later."""
 
     introduction: DatabaseHostAnnouncement
@@ -70,11 +70,11 @@ def format_member_url(host: DatabaseHostAnnouncement) -> str:
     return f"https://{host.address}:{ETCD_PORT}"
 
 
-def accept_introduction(
+def accept_host_announcement(
     encoded: bytes, name: str, state: DomainState, known: Collection[DatabaseHostAnnouncement]
-) -> AcceptedHost:
+) -> VerifiedDatabaseHost:
     """Verify the signed announcement of the database host ``name``, and return that host; raises a Refusal."""
-    introduction = verify_introduction(encoded, name, state)
+    introduction = verify_database_host_announcement(encoded, name, state)
     link = next(
         (operator for operator in state.get_operators_with(Permission.LINK).values() if operator.name == name), None
     )
@@ -89,11 +89,14 @@ def accept_introduction(
             raise NotPermitted(
                 f"database host {name} has the same name, address or coordinator key as host {other.name}"
             )
-    return AcceptedHost(introduction, link.id)
+    return VerifiedDatabaseHost(introduction, link.id)
 
 
 def plan_membership_change(
-    members: Sequence[EtcdMember], hosts: Collection[AcceptedHost], state: DomainState, responding: Collection[str]
+    members: Sequence[EtcdMember],
+    hosts: Collection[VerifiedDatabaseHost],
+    state: DomainState,
+    responding: Collection[str],
 ) -> MembershipChange | None:
     """Return the next change of etcd's membership, if one is needed.
 
@@ -116,8 +119,8 @@ def plan_membership_change(
 
 
 def list_trusted_hosts(
-    members: Sequence[EtcdMember], hosts: Collection[AcceptedHost], state: DomainState
-) -> list[AcceptedHost]:
+    members: Sequence[EtcdMember], hosts: Collection[VerifiedDatabaseHost], state: DomainState
+) -> list[VerifiedDatabaseHost]:
     """Return the hosts whose database servers are still trusted.
 
     A host that left the domain stays trusted until it is removed from etcd, because that removal may need its vote.

@@ -10,8 +10,8 @@ import msgspec
 
 from keystead.core.database_health import ServerStatus, is_safe_patroni
 
-MIN_HOSTS: Final = 3
-SKIPPED_TIMELINES: Final = 10
+MIN_HOSTS_FOR_TAKEOVER: Final = 3
+TIMELINES_SKIPPED_ON_PROMOTION: Final = 10
 """A takeover skips this many timelines after the highest one that etcd knows.
 
 The gap avoids reusing a timeline number: the former primary starts a new timeline whenever it promotes itself again,
@@ -55,7 +55,7 @@ def list_voters(state: ClusterState, hosts: Collection[str], statuses: Mapping[s
     Together they have every acknowledged commit. The list is empty if such a takeover is impossible or unnecessary, for
     example while one of them still streams from a primary.
     """
-    if len(hosts) < MIN_HOSTS or not state.is_strict or state.is_paused or state.last_primary is None:
+    if len(hosts) < MIN_HOSTS_FOR_TAKEOVER or not state.is_strict or state.is_paused or state.last_primary is None:
         return []
     # The last primary may still hold the leader key: it can keep its lease even if it cannot write to etcd, and then
     # cannot name another synchronous standby.
@@ -82,7 +82,9 @@ def is_disconnected_standby(status: ServerStatus | None) -> bool:
     )
 
 
-def choose_successor(state: ClusterState, voters: Collection[str], statuses: Mapping[str, ServerStatus]) -> str | None:
+def choose_standby_to_promote(
+    state: ClusterState, voters: Collection[str], statuses: Mapping[str, ServerStatus]
+) -> str | None:
     """Return the standby among ``voters`` that is furthest ahead, by timeline and then position.
 
     Returns None until all of them have turned off streaming and recorded their position.

@@ -14,7 +14,7 @@ from keystead.core.domain import change_request, domain_token
 from keystead.core.domain.change_preview import format_request_kind
 from keystead.core.domain.installation import InstallationStage
 from keystead.core.domain.state import DomainState, Permission
-from keystead.core.domain_key_rotation.rotation import Rotation, list_drop_blockers
+from keystead.core.domain_key_rotation.rotation import Rotation, list_reasons_to_keep_old_keys
 from keystead.core.keys.description import to_api_timestamp
 from keystead.core.protocols.aws_json import extension
 from keystead.errors import FormatError
@@ -25,7 +25,7 @@ _STALLED_AFTER_MS: Final = 60_000
 """A domain key rotation that has re-encrypted no key for this long counts as stalled, rather than merely throttled."""
 
 
-class StoredVersion(msgspec.Struct, frozen=True, kw_only=True):
+class StoredDomainVersion(msgspec.Struct, frozen=True, kw_only=True):
     """An accepted domain token as the repository stores it. It is not verified."""
 
     version: int
@@ -48,7 +48,7 @@ class RotationBacklog(msgspec.Struct, frozen=True):
 class DomainProgressReader(Protocol):
     """Reads the progress that coordinators and backups store in the repository. Methods may raise RepositoryError."""
 
-    async def list_versions(self, limit: int) -> Sequence[StoredVersion]:
+    async def list_versions(self, limit: int) -> Sequence[StoredDomainVersion]:
         """Return the most recently accepted versions of the domain, newest first."""
 
     async def read_installed_versions(self) -> Mapping[ModuleId, int]:
@@ -110,7 +110,7 @@ def describe_domain_keys(state: DomainState) -> list[extension.KeyOfDomain]:
     ]
 
 
-def describe_version(stored: StoredVersion, state: DomainState) -> extension.VersionOfDomain:
+def describe_domain_version(stored: StoredDomainVersion, state: DomainState) -> extension.VersionOfDomain:
     """Describe the change in a domain version, and list the security modules that its installation waits for.
 
     ``state`` is the newest installed domain state.
@@ -132,7 +132,7 @@ def describe_version(stored: StoredVersion, state: DomainState) -> extension.Ver
     )
 
 
-def _list_awaited_members(stored: StoredVersion, before: DomainState, after: DomainState) -> list[str]:
+def _list_awaited_members(stored: StoredDomainVersion, before: DomainState, after: DomainState) -> list[str]:
     awaited = {
         InstallationStage.ACCEPTED: (after.active_member_ids & before.active_member_ids) - stored.promised,
         InstallationStage.SPREADING: after.active_member_ids - stored.installed,
@@ -154,7 +154,9 @@ def describe_rotation(
     rotation: Rotation, state: DomainState, backlog: RotationBacklog, rate: int | None, now: int
 ) -> extension.RotationOfDomain:
     """Describe a rotation; ``rate`` is None unless keys are being rewrapped."""
-    waits_for = list_drop_blockers(rotation, state, backlog.keys, backlog.backups, now, backlog.replicas_behind)
+    waits_for = list_reasons_to_keep_old_keys(
+        rotation, state, backlog.keys, backlog.backups, now, backlog.replicas_behind
+    )
     return extension.RotationOfDomain(
         number=rotation.number,
         stage=rotation.stage.name,
@@ -165,7 +167,7 @@ def describe_rotation(
         remaining_keys=backlog.keys,
         keys_per_second=rate,
         seconds_left=-(-backlog.keys // rate) if rate else None,
-        obstacles=list(waits_for) if rotation.is_open else [],
+        obstacles=list(waits_for) if rotation.is_unfinished else [],
     )
 
 

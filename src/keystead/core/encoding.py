@@ -27,7 +27,7 @@ OperatorIdField = Annotated[OperatorId, Meta(min_length=16, max_length=16)]
 DomainIdField = Annotated[DomainId, Meta(min_length=32, max_length=32)]
 Milliseconds = Annotated[int, Meta(ge=0, lt=2**53)]
 """Milliseconds since the Unix epoch."""
-MAX_CBOR_READS: Final = 100_000
+MAX_READ_CALLS_PER_CBOR_DOCUMENT: Final = 100_000
 """Limit on the reads to decode one document. A CBOR item takes one to three reads. A domain token would reach the limit
 with about 10,000 module keys in its history.
 """
@@ -60,7 +60,7 @@ class StrictCodec(Generic[T]):
         return value
 
 
-def build_trimming_encoder(kind: type[msgspec.Struct], min_fields: int) -> Callable[[Any], bytes]:
+def build_default_omitting_encoder(kind: type[msgspec.Struct], min_fields: int) -> Callable[[Any], bytes]:
     """Return an encoder that omits trailing fields with default values, but always writes the first ``min_fields``.
 
     Values that use no newer field therefore stay readable by earlier versions.
@@ -102,7 +102,7 @@ class _ReadLimitedStream(BytesIO):
 
     def __init__(self, encoded: bytes) -> None:
         super().__init__(encoded)
-        self._remaining_reads = MAX_CBOR_READS
+        self._remaining_reads = MAX_READ_CALLS_PER_CBOR_DOCUMENT
 
     def seekable(self) -> bool:
         """Return False, so that the decoder does not read ahead."""
@@ -122,7 +122,9 @@ def load_cbor(encoded: bytes, description: str, *, any_keys: bool = False) -> An
     Map keys must be strings or bytes unless ``any_keys`` is set. With other keys an attacker can force hash collisions
     that make 4 MB take minutes, so callers that set it must limit the length.
     """
-    source = BytesIO(encoded) if len(encoded) <= MAX_CBOR_READS else _ReadLimitedStream(encoded)  # five times slower
+    source = (
+        BytesIO(encoded) if len(encoded) <= MAX_READ_CALLS_PER_CBOR_DOCUMENT else _ReadLimitedStream(encoded)
+    )  # five times slower
     try:
         value = cbor2.load(
             source,

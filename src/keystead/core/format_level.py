@@ -18,7 +18,7 @@ _FIRST_SCHEMA_REVISION_BY_LEVEL: Final = {2: "0007", 3: "0009", 4: "0010"}
 """The first database schema revision of each format level above the oldest."""
 
 
-def get_revision_level(revision: str) -> int:
+def get_level_of_schema_revision(revision: str) -> int:
     """Return the format level of a database, given its oldest usable schema revision."""
     return max(
         (level for level, first in _FIRST_SCHEMA_REVISION_BY_LEVEL.items() if first <= revision),

@@ -138,7 +138,7 @@ def count_items_fitting_batch(sizes: Iterable[int]) -> int:
     return count
 
 
-def encode_rewraps(keys: Sequence[KeyChange]) -> Iterator[bytes]:
+def encode_rewrapped_key_changes(keys: Sequence[KeyChange]) -> Iterator[bytes]:
     """Yield the encoded changes for rewrapped keys, split so that each fits into an entry."""
     while keys:
         count = count_items_fitting_batch(len(key.head) + sum(len(token.token) for token in key.tokens) for key in keys)

@@ -70,7 +70,7 @@ PROCESS_START_TIME: Final = _define_common_metric(
     "gauge", "process_start_time_seconds", "Process start time, as Unix time"
 )
 
-REQUESTS: Final = _define_front_end_metric(
+FRONT_END_REQUESTS_METRIC: Final = _define_front_end_metric(
     "counter",
     "keystead_requests_total",
     "Requests by operation and outcome: success, client_error, throttled or server_error",
@@ -86,7 +86,9 @@ REQUEST_DURATION: Final = _define_front_end_metric(
     "Time from the last byte of a request to its response",
     "operation",
 )
-CONNECTIONS: Final = _define_front_end_metric("gauge", "keystead_http_connections", "Open client connections")
+HTTP_CONNECTIONS_METRIC: Final = _define_front_end_metric(
+    "gauge", "keystead_http_connections", "Open client connections"
+)
 HTTP_REJECTIONS: Final = _define_front_end_metric(
     "counter", "keystead_http_rejections_total", "Invalid HTTP requests, each of which closes its connection", "reason"
 )
@@ -100,10 +102,10 @@ QUEUE_WAIT_METRIC: Final = _define_front_end_metric(
 BATCH_DURATION: Final = _define_front_end_metric(
     "summary", "keystead_batch_duration_seconds", "Time from sending a batch of requests to its response", *_PEER_LABELS
 )
-BATCH_ITEMS: Final = _define_front_end_metric(
+BATCHED_REQUESTS_METRIC: Final = _define_front_end_metric(
     "counter", "keystead_batch_items_total", "Requests in completed batches", *_PEER_LABELS
 )
-CERTIFICATE_EXPIRES: Final = _define_front_end_metric(
+CERTIFICATE_EXPIRY_METRIC: Final = _define_front_end_metric(
     "gauge",
     "keystead_certificate_expiration_timestamp_seconds",
     "Earliest expiry in the TLS certificate chain, as Unix time",
@@ -114,10 +116,10 @@ HOST_CLOCK_OFFSET: Final = _define_front_end_metric(
     "Minimum time by which another host's clock is ahead of this host's",
     "host",
 )
-HOST_READY: Final = _define_front_end_metric(
+HOST_READY_METRIC: Final = _define_front_end_metric(
     "gauge", "keystead_host_ready", "1 if another host reports that it is ready", "host"
 )
-HOST_CERTIFICATE_EXPIRES: Final = _define_front_end_metric(
+HOST_CERTIFICATE_EXPIRY_METRIC: Final = _define_front_end_metric(
     "gauge",
     "keystead_host_certificate_expiration_timestamp_seconds",
     "Expiry of another host's TLS certificate, as Unix time",
@@ -128,11 +130,11 @@ DATABASE_CLOCK_OFFSET: Final = _define_front_end_metric(
     "keystead_database_clock_offset_seconds",
     "Minimum time by which the database's clock is ahead of this host's",
 )
-STANDBY_IN_USE: Final = _define_front_end_metric(
+DATABASE_STANDBY_IN_USE_METRIC: Final = _define_front_end_metric(
     "gauge", "keystead_database_standby_in_use", "1 while keys are read from a standby, because no primary responds"
 )
 _define_database_metric = partial(_define_metric, "front end, coordinator")
-DATABASE_DURATION: Final = _define_database_metric(
+DATABASE_CALL_DURATION_METRIC: Final = _define_database_metric(
     "histogram",
     "keystead_database_duration_seconds",
     "Duration of database calls by type: fetch (quick queries), scan (long queries) or write",
@@ -158,16 +160,16 @@ COORDINATOR_IS_LEADER: Final = _define_coordinator_metric(
 DOMAIN_VERSION: Final = _define_coordinator_metric(
     "gauge", "keystead_domain_version", "Domain version that every member has installed"
 )
-INSTALLATION_VERSION: Final = _define_coordinator_metric(
+INSTALLING_DOMAIN_VERSION_METRIC: Final = _define_coordinator_metric(
     "gauge", "keystead_installation_version", "Domain version that is being installed, or 0"
 )
-INSTALLATION_DELAYED: Final = _define_coordinator_metric(
+DOMAIN_INSTALL_DELAYED_METRIC: Final = _define_coordinator_metric(
     "gauge", "keystead_installation_delayed", "1 while an installation is delayed"
 )
 MEMBER_BLOCKING_INSTALL_GAUGE: Final = _define_coordinator_metric(
     "gauge", "keystead_member_waited_for", "1 while an installation waits for this member", "member"
 )
-MEMBER_REACHABLE: Final = _define_coordinator_metric(
+MEMBER_REACHABLE_METRIC: Final = _define_coordinator_metric(
     "gauge", "keystead_member_reachable", "1 while the coordinator can reach this member", "member"
 )
 ALTERED_RECORDS_METRIC: Final = _define_coordinator_metric(
@@ -178,7 +180,7 @@ ALTERED_RECORDS_METRIC: Final = _define_coordinator_metric(
 )
 
 
-DOMAIN_KEYS: Final = _define_coordinator_metric(
+DOMAIN_KEY_COUNT_METRIC: Final = _define_coordinator_metric(
     "gauge", "keystead_domain_keys", "Number of domain keys by status: active or retired", "standing"
 )
 LAST_BACKUP_TIME: Final = _define_coordinator_metric(
@@ -187,13 +189,13 @@ LAST_BACKUP_TIME: Final = _define_coordinator_metric(
 BACKUP_RESTORABLE: Final = _define_coordinator_metric(
     "gauge", "keystead_backup_restorable", "1 if there is a backup, and no domain key that it needs was dropped"
 )
-LOST_CHANGES: Final = _define_metric(
+LOST_KEY_CHANGES_METRIC: Final = _define_metric(
     "coordinator",
     "gauge",
     "keystead_lost_changes",
     "Committed changes of keys that the database lacks, until an operator recovers them or accepts the loss",
 )
-JOURNAL_FAILING: Final = _define_metric(
+JOURNAL_COPY_FAILING_METRIC: Final = _define_metric(
     "coordinator",
     "gauge",
     "keystead_journal_copy_failing",
@@ -206,18 +208,18 @@ CONTINUOUS_BACKUP_LAG: Final = _define_backup_metric(
 CONTINUOUS_BACKUP_FAILING: Final = _define_backup_metric(
     "keystead_continuous_backup_failing", "1 if the last attempt to update the backup target failed"
 )
-CONTINUOUS_BACKUP_NEEDS_FULL: Final = _define_backup_metric(
+FULL_BACKUP_NEEDED_METRIC: Final = _define_backup_metric(
     "keystead_continuous_backup_needs_full_backup",
     "1 while this host's last full backup plus the backup target cannot restore the current state",
 )
-CONTINUOUS_BACKUP_HOST_ROLLED_BACK: Final = _define_backup_metric(
+HOST_OLDER_THAN_BACKUP_METRIC: Final = _define_backup_metric(
     "keystead_continuous_backup_host_rolled_back",
     "1 if the backup target had newer users or domain documents than this host; reset by the next full backup",
 )
 ROTATION_IN_PROGRESS_GAUGE: Final = _define_coordinator_metric(
     "gauge", "keystead_rotation_open", "1 while a domain key rotation is in progress"
 )
-ROTATION_STUCK: Final = _define_coordinator_metric(
+ROTATION_STUCK_METRIC: Final = _define_coordinator_metric(
     "gauge",
     "keystead_rotation_stuck",
     "1 while a domain key rotation is blocked, for example because a quorum has to sign",
@@ -234,7 +236,7 @@ AUTHENTICATION_VERDICTS: Final = _define_metric(
     "verdict",
 )
 
-IDENTITY_STORE_SEALING_KEYS_METRIC: Final = _define_metric(
+IDENTITY_KEYS_ROTATABLE_METRIC: Final = _define_metric(
     "authentication service",
     "gauge",
     "keystead_register_has_own_keys",
@@ -246,20 +248,20 @@ IDENTITY_STORE_ROLLBACKS: Final = _define_metric(
     "keystead_register_went_back_total",
     "Number of times that the shared database had an older identity store than this host",
 )
-IDENTITY_STORE_LACKS_KEY: Final = _define_metric(
+IDENTITY_STORE_KEY_MISSING_METRIC: Final = _define_metric(
     "authentication service",
     "gauge",
     "keystead_register_lacks_key",
     "1 while the shared database has a newer identity store whose key no other host provides",
 )
-KMIP_CLIENT_EXPIRES: Final = _define_metric(
+KMIP_CERTIFICATE_EXPIRY_METRIC: Final = _define_metric(
     "authentication service",
     "gauge",
     "keystead_kmip_client_expiration_timestamp_seconds",
     "Earliest expiry among the registered certificates of a KMIP client, as Unix time",
     "client",
 )
-IDENTITY_HOST_NAMES_GAUGE: Final = _define_metric(
+ACCEPTED_HOST_NAME_COUNT_METRIC: Final = _define_metric(
     "identity service",
     "gauge",
     "keystead_identity_names",
@@ -271,7 +273,7 @@ KMIP_CONNECTIONS: Final = _define_metric(
 )
 
 _define_key_store_metric = partial(_define_metric, "key store service")
-KEY_STORE_DURATION: Final = _define_key_store_metric(
+KEY_STORE_REQUEST_DURATION_METRIC: Final = _define_key_store_metric(
     "histogram", "keystead_key_store_duration_seconds", "Duration of modules' requests to custom key stores", "task"
 )
 KEY_STORE_ERRORS: Final = _define_key_store_metric(
@@ -286,7 +288,7 @@ _define_module_metric = partial(_define_metric, "security module")
 MODULE_REQUESTS: Final = _define_module_metric(
     "counter", "keystead_module_requests_total", "Authenticated requests, including retries", "operation"
 )
-MODULE_REFUSALS: Final = _define_module_metric(
+MODULE_REJECTED_REQUESTS_METRIC: Final = _define_module_metric(
     "counter",
     "keystead_module_refusals_total",
     "Requests rejected as forged, tampered with or expired, by error type",
@@ -311,7 +313,7 @@ AUDIT_TRAIL_SIGNATURE_TIME: Final = _define_module_metric(
     "When the audit trail was last signed up to its end, as Unix time",
 )
 
-AUDIT_TRAIL_MISSING_PARTS: Final = _define_metric(
+UNARCHIVED_AUDIT_FILES_METRIC: Final = _define_metric(
     "archiver",
     "gauge",
     "keystead_audit_trail_missing_parts",
@@ -326,7 +328,7 @@ EVENT_INDEX_LAG: Final = _define_metric(
     "Time since the event index was last up to date, for the module that lags most",
 )
 
-DATABASE_SERVER_METRIC: Final = _define_metric(
+DATABASE_SERVER_STATE_METRIC: Final = _define_metric(
     "database agent",
     "gauge",
     "keystead_database_server",
@@ -335,7 +337,7 @@ DATABASE_SERVER_METRIC: Final = _define_metric(
     "standing",
 )
 _define_database_agent_metric = partial(_define_metric, "database agent", "gauge")
-DATABASE_PATRONI_SAFE_METRIC: Final = _define_database_agent_metric(
+PATRONI_VERSION_SAFE_METRIC: Final = _define_database_agent_metric(
     "keystead_database_patroni_safe", "0 if a host's Patroni can lose keys in a failover, else 1", "host", "version"
 )
 DATABASE_DISK_FREE: Final = _define_database_agent_metric(
@@ -346,7 +348,7 @@ OLD_DATA_DIRECTORIES_GAUGE: Final = _define_database_agent_metric(
 )
 
 _define_link_metric = partial(_define_metric, "link")
-HOST_CONNECTED: Final = _define_link_metric(
+HOST_CONNECTED_METRIC: Final = _define_link_metric(
     "gauge", "keystead_host_connected", "1 while this host is connected to the other host", "host"
 )
 HOST_TIME_METRIC: Final = _define_link_metric("gauge", "keystead_host_time_seconds", "This host's clock, as Unix time")
@@ -378,7 +380,7 @@ class BatchStatistics:
         yield QUEUE_LENGTH.sample(waiting, *labels)
         yield Sample(QUEUE_WAIT_METRIC.name, labels, self.wait, (self.sent,))
         yield Sample(BATCH_DURATION.name, labels, self.duration, (self.answered,))
-        yield BATCH_ITEMS.sample(self.items, *labels)
+        yield BATCHED_REQUESTS_METRIC.sample(self.items, *labels)
 
 
 class DurationHistogram:

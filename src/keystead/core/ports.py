@@ -54,7 +54,7 @@ class Disk(Protocol):
         """Overwrite and remove the file durably, if it exists."""
 
 
-class LogUsage(NamedTuple):
+class LogDiskUsage(NamedTuple):
     """The oldest file of an append-only log, and disk space in bytes."""
 
     oldest: int
@@ -69,26 +69,26 @@ class LogUsage(NamedTuple):
     """Size of that disk."""
 
 
-class LockedDisk(Disk, Protocol):
+class LockableDirectory(Disk, Protocol):
     """A disk that one process at a time may change."""
 
-    def hold(self, *, wait: bool = False) -> None:
+    def lock(self, *, wait: bool = False) -> None:
         """Lock the disk. If another process holds the lock, wait if ``wait`` is set, or else raise OperatorError."""
 
-    def release(self) -> None:
+    def unlock(self) -> None:
         """Unlock the disk."""
 
 
 class AppendOnlyLog(Protocol):
     """Numbered, append-only files of one process."""
 
-    def newest(self) -> int:
+    def get_newest_file_number(self) -> int:
         """Return the number of the newest file; 0 if there is none."""
 
     def read(self, number: int, start: int = 0, size: int = -1) -> bytes:
         """Return the content of a file, which may end in extra zeros, or up to ``size`` bytes from ``start``."""
 
-    def begin(self, number: int, content: bytes) -> None:
+    def start_file(self, number: int, content: bytes) -> None:
         """Start a new log file with this content, atomically and durably. Later appends go to this file.
 
         This also makes the end of the previous file durable, after its last successful ``append``. Raises
@@ -111,7 +111,7 @@ class AppendOnlyLog(Protocol):
     def remove(self, number: int) -> None:
         """Delete a file durably, but never the newest; raises NotWrittenDown if the disk is broken."""
 
-    def usage(self) -> LogUsage:
+    def get_disk_usage(self) -> LogDiskUsage:
         """Return the number of the oldest log file, and the used and free disk space."""
 
 

@@ -22,22 +22,22 @@ _CORES_PER_FRONT_END: Final = 2
 _CORES_PER_AUTHENTICATION_SERVICE: Final = 6
 
 
-def count_front_ends(cores: int) -> int:
+def compute_front_end_count(cores: int) -> int:
     """Return the number of front ends needed for this many cores."""
     return max(1, cores // _CORES_PER_FRONT_END)
 
 
-def count_authentication_services(cores: int) -> int:
+def compute_authentication_service_count(cores: int) -> int:
     """Return the number of authentication services needed for this many cores."""
     return max(1, ceil(cores / _CORES_PER_AUTHENTICATION_SERVICE))
 
 
-def count_modules(cores: int, minimum: int = MIN_INITIAL_MODULES) -> int:
+def compute_module_count(cores: int, minimum: int = MIN_INITIAL_MODULES) -> int:
     """Return the number of security modules for a new host with this many cores: one per front end."""
-    return min(max(minimum, count_front_ends(cores)), _MAX_DEFAULT_MODULES)
+    return min(max(minimum, compute_front_end_count(cores)), _MAX_DEFAULT_MODULES)
 
 
-def resolve_setting(cores: int) -> int:
+def resolve_core_count(cores: int) -> int:
     """Return the number of cores to use: the ``cores`` setting, or all usable cores if it is ``ALL_CORES``."""
     return count_usable_cores() if cores == ALL_CORES else cores
 

@@ -41,9 +41,9 @@ OBJECT_STORE_READ_ONLY_KEY_FILE: Final = OBJECT_STORE_DIRECTORY / "read-only-acc
 INSTALLATION_FILE: Final = Path("installation.toml")
 _LOCK_FILE: Final = "lock"
 _DIRECTORY_MODE: Final = 0o700
-_IN_PROGRESS_FILE: Final = f"{INSTALLATION_FILE}.new"
+_INITIALIZATION_IN_PROGRESS_FILE: Final = f"{INSTALLATION_FILE}.new"
 """Exists while the first start is in progress. Its last step renames this file to ``INSTALLATION_FILE``."""
-_PATHS_CREATED_AT_FIRST_START: Final = frozenset(
+_PATHS_CREATED_BY_INITIALIZATION: Final = frozenset(
     {
         str(RUN_DIRECTORY),
         str(LOG_DIRECTORY),
@@ -53,7 +53,7 @@ _PATHS_CREATED_AT_FIRST_START: Final = frozenset(
         f"{SQLITE_FILE}-shm",
         str(CREDENTIALS_FILE),
         str(REGIONS_DIRECTORY),
-        _IN_PROGRESS_FILE,
+        _INITIALIZATION_IN_PROGRESS_FILE,
         "modules.toml",
         "application.json",
         "coordinator",
@@ -106,7 +106,7 @@ class RegionDirectory(msgspec.Struct, frozen=True):
         return self.directory == Path()
 
 
-def find_top_directory(data: Path) -> Path:
+def find_main_data_directory(data: Path) -> Path:
     """Return the main data directory, given either that directory or the subdirectory of an additional region."""
     regions = data.absolute().parent
     return regions.parent if regions.name == str(REGIONS_DIRECTORY) else data
@@ -205,7 +205,7 @@ class DataDirectory(msgspec.Struct, frozen=True):
                     "pass a name without 'fips-' to --region",
                 )
 
-    def begin_first_start(self) -> None:
+    def begin_initialization(self) -> None:
         """Durably record that initialization has begun, and remove the leftovers of an interrupted attempt.
 
         Raises ForbiddenError if the directory contains files that Keystead did not create.
@@ -215,20 +215,20 @@ class DataDirectory(msgspec.Struct, frozen=True):
         remainder = self._list_leftovers()
         self._write_in_progress_file("")
         fsync_directory(self.path)
-        for name in sorted(remainder - {_IN_PROGRESS_FILE}):
+        for name in sorted(remainder - {_INITIALIZATION_IN_PROGRESS_FILE}):
             path = self.path / name
             if path.is_dir():
                 shutil.rmtree(path)
             else:
                 path.unlink()
 
-    def complete_first_start(self, installation: Installation) -> None:
+    def complete_initialization(self, installation: Installation) -> None:
         """Durably record that the initialization of the directory is complete."""
         self._write_in_progress_file(dump(installation))
-        (self.path / _IN_PROGRESS_FILE).rename(self.path / INSTALLATION_FILE)
+        (self.path / _INITIALIZATION_IN_PROGRESS_FILE).rename(self.path / INSTALLATION_FILE)
         fsync_directory(self.path)
 
-    def replace_installation(self, installation: Installation) -> None:
+    def replace_installation_record(self, installation: Installation) -> None:
         """Durably replace the installation record."""
         HostDisk(self.path).write(str(INSTALLATION_FILE), dump(installation).encode())
 
@@ -239,7 +239,11 @@ class DataDirectory(msgspec.Struct, frozen=True):
         ForbiddenError if the directory has other contents, such as keys without an installation record.
         """
         names = {entry.name for entry in self.path.iterdir()} - {_LOCK_FILE}
-        ours = {entry for entry in names if _IN_PROGRESS_FILE in names and _is_created_by_first_start(entry)}
+        ours = {
+            entry
+            for entry in names
+            if _INITIALIZATION_IN_PROGRESS_FILE in names and _is_created_by_initialization(entry)
+        }
         if self.list_additional_regions():  # it was restored, and has keys
             ours -= {str(REGIONS_DIRECTORY)}
         foreign = sorted(names - ours)
@@ -251,14 +255,14 @@ class DataDirectory(msgspec.Struct, frozen=True):
         return names
 
     def _write_in_progress_file(self, content: str) -> None:
-        with (self.path / _IN_PROGRESS_FILE).open("w") as file:
+        with (self.path / _INITIALIZATION_IN_PROGRESS_FILE).open("w") as file:
             file.write(content)
             file.flush()
             os.fsync(file.fileno())
 
 
-def _is_created_by_first_start(name: str) -> bool:
-    return name in _PATHS_CREATED_AT_FIRST_START or _NUMBERED_SERVICE_PATTERN.fullmatch(name) is not None
+def _is_created_by_initialization(name: str) -> bool:
+    return name in _PATHS_CREATED_BY_INITIALIZATION or _NUMBERED_SERVICE_PATTERN.fullmatch(name) is not None
 
 
 def _is_utf8(path: Path) -> bool:

@@ -96,7 +96,7 @@ def should_store_credentials(data: Path) -> bool:
     return (data / CREDENTIALS_FILE).exists() or is_managed_by_up_command(data)
 
 
-def suggest_adding_identity_operator(data: Path) -> str:
+def format_identity_service_enrollment_hint(data: Path) -> str:
     """Return instructions for having a quorum authorize the key of this host's identity service in the domain."""
     key = data / f"{locate_operator_key(IDENTITY)}.pub"
     return (

@@ -56,7 +56,7 @@ _PORT_OPTIONS: Final = (
 _PORTS_FILE: Final = "ports.json"
 _CERTIFICATE_FILE: Final = "certificate.pem"
 _PRIVATE_KEY_FILE: Final = "key.pem"
-_IDENTITIES_FILE: Final = "identities.json"
+_S3_USERS_FILE: Final = "identities.json"
 _OBJECTS_DIRECTORY: Final = "objects"
 _LOG_DIRECTORY: Final = "log"
 """For SeaweedFS's own rotated log files. Only warnings go to the service's log."""
@@ -116,7 +116,7 @@ def require_packages(*, is_complete: bool = True) -> None:
         raise NotFoundError("the storage service needs packages that are not installed", f"run {run}")
 
 
-def read_signer(file: Path, region: str) -> Signer:
+def load_request_signer(file: Path, region: str) -> Signer:
     """Return a request signer for the object store credentials in a file; raises OperatorError."""
     try:
         access_key_id, secret = file.read_text(encoding="ascii").split()
@@ -182,7 +182,7 @@ def prepare_object_store(build: SeaweedFsBuild, ports: Sequence[int], now: int, 
     certificate, key = create_self_signed([_LOOPBACK_ADDRESS], now)
     disk.write(_CERTIFICATE_FILE, certificate)
     disk.write(_PRIVATE_KEY_FILE, key)
-    disk.write(_IDENTITIES_FILE, _render_identities(disk, randomness))
+    disk.write(_S3_USERS_FILE, _render_s3_users_config(disk, randomness))
     for name, content in _render_config_files(ports).items():
         disk.write(f"{name}.toml", content.encode())
     disk.write(_PORTS_FILE, msgspec.json.encode(ports))
@@ -274,7 +274,7 @@ def _load_or_create_access_key(disk: HostDisk, file: Path, randomness: Randomnes
     return {"accessKey": identifier, "secretKey": secret_key}
 
 
-def _render_identities(disk: HostDisk, randomness: Randomness) -> bytes:
+def _render_s3_users_config(disk: HostDisk, randomness: Randomness) -> bytes:
     users = (
         ("storage", OBJECT_STORE_KEY_FILE, ["Admin"]),
         ("reader", OBJECT_STORE_READ_ONLY_KEY_FILE, ["Read", "List"]),
@@ -335,7 +335,7 @@ def _build_arguments(ports: Sequence[int]) -> tuple[str, ...]:
         "-filer",
         f"-filer.localSocket={OBJECT_STORE_DIRECTORY / 'filer.sock'}",
         "-s3",
-        f"-s3.config={OBJECT_STORE_DIRECTORY / _IDENTITIES_FILE}",
+        f"-s3.config={OBJECT_STORE_DIRECTORY / _S3_USERS_FILE}",
         f"-s3.localSocket={OBJECT_STORE_DIRECTORY / 's3.sock'}",
         "-s3.iam=false",
         "-s3.port.iceberg=0",

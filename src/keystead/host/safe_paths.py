@@ -40,7 +40,7 @@ class TrustedOwners(msgspec.Struct, frozen=True):
         root = Path("/").stat()
         return cls({0, root.st_uid, os.geteuid()}, {0, root.st_gid, os.getegid()})
 
-    def explain_risk(self, directory: os.stat_result) -> str:
+    def explain_why_unsafe(self, directory: os.stat_result) -> str:
         """Return why another user could replace files in a directory; empty if none can."""
         if directory.st_uid not in self.users:
             return "belongs to another user"
@@ -111,7 +111,7 @@ def resolve_safely(directory: Path) -> ResolvedPath:
             status = (real / name).lstat()
             if not stat.S_ISLNK(status.st_mode):
                 real = real.parent if name == ".." else real / name
-                if problem := trusted.explain_risk(status):
+                if problem := trusted.explain_why_unsafe(status):
                     return ResolvedPath(real, problem, tuple(reversed(names)))
                 continue
             _require_own_link(real / name, status)

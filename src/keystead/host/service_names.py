@@ -38,9 +38,9 @@ DEVICE: Final = "device"
 HSM_CONFIG_FILE: Final = "device.toml"
 """File in a module's directory that names its hardware security module."""
 OPERATOR_KEY_FILE: Final = "operator_key"
-HUMAN_OPERATOR: Final = "operator"
+FIRST_HUMAN_OPERATOR_NAME: Final = "operator"
 """The operator name of the person who ran the first start."""
-ROOT_SLOT_PATTERN: Final = "root-slot-*"
+ROOT_SECRET_FILE_PATTERN: Final = "root-slot-*"  # noqa: S105 - not a secret
 """Glob pattern of the files in a module's directory that hold its root secret, which encrypts its state file."""
 MODULE_LIST_FILE: Final = "modules.toml"
 _MODULE_NAME_PATTERN: Final = re.compile(r"module-([1-9][0-9]{0,4})")
@@ -71,22 +71,22 @@ def format_regional_address(location: RegionDirectory, name: str) -> str:
     return f"unix:{location.directory / RUN_DIRECTORY / name}.sock"
 
 
-def locate_link_key(host: str) -> Path:
+def locate_link_service_key(host: str) -> Path:
     """Return the path of the operator key that was generated for another host's link service."""
     return Path("hosts") / host / OPERATOR_KEY_FILE
 
 
-def locate_domain_pin(module: str) -> Path:
+def locate_pinned_domain_id_file(module: str) -> Path:
     """Return the file with the ID of the only domain that a module may join."""
     return Path(module) / "pin"
 
 
-def format_device_name(module: str) -> str:
+def format_device_service_name(module: str) -> str:
     """Return the name of the device service, which accesses an HSM on behalf of this security module."""
     return f"{DEVICE}-{module.rpartition('-')[2]}"
 
 
-def read_device(file: Path) -> schema.HardwareSecurityModule:
+def read_hsm_configuration(file: Path) -> schema.HardwareSecurityModule:
     """Read a file that describes a hardware security module, and make its paths absolute; raises OperatorError."""
     device = load(file, schema.HardwareSecurityModule)
     directory = file.absolute().parent
@@ -99,16 +99,16 @@ def read_device(file: Path) -> schema.HardwareSecurityModule:
     return resolved
 
 
-def write_device_file(module: Path, device: schema.HardwareSecurityModule) -> None:
+def write_hsm_configuration(module: Path, device: schema.HardwareSecurityModule) -> None:
     """Configure a new module to store its keys in a hardware security module."""
     HostDisk(module).write(HSM_CONFIG_FILE, dump(device).encode())
 
 
-def detect_root_slot(module: Path) -> Literal["file", "memory", "pkcs11"]:
+def detect_root_secret_storage(module: Path) -> Literal["file", "memory", "pkcs11"]:
     """Return where a module stores its root secret (the key of its state file). This never changes for a module."""
     if (module / HSM_CONFIG_FILE).exists():
         return "pkcs11"
-    return "memory" if (module / schema.SLOT_NAME_FILE).exists() else "file"
+    return "memory" if (module / schema.ROOT_SECRET_ID_FILE).exists() else "file"
 
 
 def locate_operator_key(name: str) -> Path:

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Final
 
 from keystead.core.failpoints import DurableStep, durable
-from keystead.core.ports import FileUnchanged, LogUsage
+from keystead.core.ports import FileUnchanged, LogDiskUsage
 from keystead.errors import NotWrittenDown, OperatorError
 from keystead.host.safe_paths import WRITE_NEW_FLAGS, read_shared_file, require_trusted_link
 
@@ -78,7 +78,7 @@ class HostDisk:
         self._temporary_suffix = f".{writer}.new" if writer else ".new"
         self._mode = _PUBLIC_FILE_MODE if public else _FILE_MODE
 
-    def hold(self, *, wait: bool = False) -> None:
+    def lock(self, *, wait: bool = False) -> None:
         """Lock the directory until ``release`` or the end of this process.
 
         If another process holds the lock, raises OperatorError, or blocks if ``wait``. Lock the directory before
@@ -97,7 +97,7 @@ class HostDisk:
             ) from None
         self._lock_descriptor = opened  # set only on success: this object may already hold the lock
 
-    def release(self) -> None:
+    def unlock(self) -> None:
         """Release the lock."""
         os.close(self._lock_descriptor)
 
@@ -172,7 +172,7 @@ class HostLog:
         """Size of each file by its number, ascending. Cached, because there may be too many files to list each time."""
         self._total = sum(self._sizes.values())
 
-    def newest(self) -> int:
+    def get_newest_file_number(self) -> int:
         """Return the number of the newest file; 0 if there is none."""
         newest = next(reversed(self._sizes), 0)
         if (
@@ -195,7 +195,7 @@ class HostLog:
             file.seek(start)
             return file.read(size)
 
-    def begin(self, number: int, content: bytes) -> None:
+    def start_file(self, number: int, content: bytes) -> None:
         """Start a new file with this content, completely or not at all; later appends go to it.
 
         The new file is durable on return, and the former one ends with its last successful ``append``. Raises
@@ -258,7 +258,7 @@ class HostLog:
             fsync_directory(self._directory)
         self._forget_file(number)
 
-    def usage(self) -> LogUsage:
+    def get_disk_usage(self) -> LogDiskUsage:
         """Return the number and modification time of the oldest log file, and the used and free disk space.
 
         Files that have been deleted since they were listed are skipped.
@@ -267,7 +267,7 @@ class HostLog:
         while (oldest := next(iter(self._sizes), 0)) and not (changed := self._read_modification_time(oldest)):
             self._forget_file(oldest)
         disk = os.statvfs(self._directory if oldest else self._directory.parent)
-        return LogUsage(oldest, changed, self._total, disk.f_bavail * disk.f_frsize, disk.f_blocks * disk.f_frsize)
+        return LogDiskUsage(oldest, changed, self._total, disk.f_bavail * disk.f_frsize, disk.f_blocks * disk.f_frsize)
 
     def _read_modification_time(self, number: int) -> int:
         """Return when a file was last written, in milliseconds since the Unix epoch; 0 if it does not exist."""

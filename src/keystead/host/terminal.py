@@ -95,7 +95,7 @@ def try_print_lines(*lines: str) -> None:
     _try_to_write(_STDOUT_DESCRIPTOR, _format_lines(lines))
 
 
-def open_standard_files() -> None:
+def reopen_closed_standard_streams() -> None:
     """Open /dev/null for each of standard input, output and error that is closed.
 
     Otherwise the next file that is opened would get that descriptor, and messages would be written into the file.

@@ -48,7 +48,7 @@ LAST_USE_WRITE_TIMEOUT_SECONDS: Final = 1.0
 
 The write can hang because the primary is down, or is waiting for a standby that is down.
 """
-REVOKING_OPERATIONS: Final = frozenset({"DisableKey", "RetireGrant", "RevokeGrant"})
+ACCESS_REVOKING_OPERATIONS: Final = frozenset({"DisableKey", "RetireGrant", "RevokeGrant"})
 """Operations that only remove access, and are therefore allowed even after the database has lost changes."""
 _CONFLICT_DELAY_STEP_SECONDS: Final = 0.004
 """Each conflicting attempt adds this much to the maximum delay before the next one."""
@@ -67,7 +67,7 @@ class KeyStoreRelay:
         """Sends a request to a module and returns the outcome. If it needs a key store, call ``relay_until_done``."""
         self.announce = modules.announce
 
-    async def complete(self, item: WorkItem, voucher: bytes, outcome: WorkItemResult) -> WorkItemResult:
+    async def relay_until_done(self, item: WorkItem, voucher: bytes, outcome: WorkItemResult) -> WorkItemResult:
         """Send the module's requests to the key store, resubmit ``item`` with each response, and return the outcome.
 
         Raises PeerUnavailable.
@@ -174,7 +174,7 @@ class RequestExecutor:
                 await ensure_task()
                 located, outcome = await self._retry_until_ready(admitted, done)
             if outcome.key_store_request:
-                outcome = await self._modules.complete(located.item, voucher, outcome)
+                outcome = await self._modules.relay_until_done(located.item, voucher, outcome)
             if outcome.change is None:
                 is_done = _is_outcome_final(outcome, located)
             else:
@@ -265,7 +265,7 @@ class RequestExecutor:
     async def _write_change(self, change: KeyTransaction, operation: Operation) -> bool:
         """Write a requested change; return False if it conflicts with a concurrent change."""
         try:
-            await self._writer.apply(change, revokes_access=operation.name in REVOKING_OPERATIONS)
+            await self._writer.apply(change, revokes_access=operation.name in ACCESS_REVOKING_OPERATIONS)
         except (errors.ConflictError, errors.FencedError):
             return False
         except errors.DuplicateError:

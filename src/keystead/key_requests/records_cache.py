@@ -64,7 +64,7 @@ class RecordsCache:
         if record is not None:
             self._records.put(key_id, (owner, record), now, stamp)
         elif may_lag:
-            self._require_primary()
+            self._raise_if_reading_from_standby()
         return record
 
     async def read_alias(self, alias: AliasReference, *, may_lag: bool = False) -> KeyId | None:
@@ -74,7 +74,7 @@ class RecordsCache:
         if key_id is not None:
             self._aliases.put(alias, key_id, now, stamp)
         elif may_lag:
-            self._require_primary()
+            self._raise_if_reading_from_standby()
         return key_id
 
     def invalidate(self, change: KeyTransaction) -> None:
@@ -87,7 +87,7 @@ class RecordsCache:
     def _choose_reader(self, *, may_lag: bool) -> KeyReader:
         return self.standbys.reader if may_lag and self.standbys is not None else self._reader
 
-    def _require_primary(self) -> None:
+    def _raise_if_reading_from_standby(self) -> None:
         """Raise RepositoryUnavailable if a read that found nothing went to a standby.
 
         The standby may only be lagging, and clients treat "not found" as final.

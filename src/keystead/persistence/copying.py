@@ -12,7 +12,7 @@ from keystead.errors import ForbiddenError
 from keystead.persistence import postgresql, sqlite
 from keystead.persistence.domain_tokens import DATABASE_HAS_DOMAIN_SQL
 
-TABLES: Final = (
+TABLES_IN_COPY_ORDER: Final = (
     "domain_keys",
     "keys",
     "living_keys",
@@ -70,7 +70,7 @@ async def move_to_postgresql(source: Path, url: str) -> int:
             raise ForbiddenError("the database already contains a key repository", "specify an empty database")
         await target.execute(_DELETE_SCHEMA_VERSION)
         with sqlite.open_read_only(source) as reader:
-            for table in TABLES:
+            for table in TABLES_IN_COPY_ORDER:
                 columns = _list_columns(reader, table)
                 for rows in _read_batches(reader, table, columns):
                     await target.copy_records_to_table(table, records=rows, columns=columns)
@@ -92,7 +92,7 @@ async def copy_to_sqlite(url: str, target: Path) -> None:
         writer.execute(_DELETE_SCHEMA_VERSION)
         async with _open_snapshot_transaction(url) as source:
             await source.execute(_OPTIMIZE_FOR_FULL_SCAN_SQL)
-            for table in TABLES:
+            for table in TABLES_IN_COPY_ORDER:
                 columns = _list_columns(writer, table)
                 insertion = f"INSERT INTO {table} VALUES ({', '.join('?' * len(columns))})"  # noqa: S608 - names of ours
                 order = ", ".join([name for (name,) in writer.execute(_SELECT_PRIMARY_KEY, (table,))])

@@ -11,9 +11,9 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Final
 
 from keystead.core.domain import genesis
-from keystead.core.domain.promise import get_members_that_must_promise, require_promises
+from keystead.core.domain.promise import get_members_that_must_promise_install, require_install_promises
 from keystead.core.domain.state import DomainState
-from keystead.core.domain.succession import VerifiedSuccessorToken, verify_successor
+from keystead.core.domain.succession import VerifiedNextToken, verify_next_token
 from keystead.core.format_level import MIN_SUPPORTED_FORMAT_LEVEL
 from keystead.core.ports import Disk
 from keystead.errors import NoDomain, NotPinned, Refusal
@@ -27,12 +27,12 @@ FORMAT_LEVEL_FILE: Final = "format-level"
 """Holds the current format level, for processes that do not use the database."""
 
 
-def format_token_name(version: int) -> str:
+def format_token_file_name(version: int) -> str:
     """Return the file name of the domain token with this version."""
     return f"token-{version:08d}"
 
 
-def format_promise_name(version: int, member: ModuleId) -> str:
+def format_install_promise_file_name(version: int, member: ModuleId) -> str:
     """Return the name of the file with a module's signed promise to install the domain token of this version."""
     return f"promise-{version:08d}-{member.hex()}"
 
@@ -65,22 +65,22 @@ class DomainDocuments:
         """``disk`` must be a directory that every service can read."""
         self._disk = disk
 
-    def begin(self, token: bytes) -> None:
+    def publish_pending_token(self, token: bytes) -> None:
         """Store the domain token whose installation is starting, replacing the previous one."""
         _write_if_changed(self._disk, INSTALLING_TOKEN_FILE, token)
 
-    def withdraw(self) -> None:
+    def remove_pending_token(self) -> None:
         """Remove the file of the domain token that was being installed, after its installation was cancelled."""
         self._disk.remove(INSTALLING_TOKEN_FILE)
 
-    def publish(self, version: int, token: bytes, promises: Mapping[ModuleId, bytes]) -> None:
+    def publish_installed_token(self, version: int, token: bytes, promises: Mapping[ModuleId, bytes]) -> None:
         """Write an installed domain token for this host's services to read.
 
         The modules' signed promises to install it are written first, because readers need them to verify the token.
         """
         for member, promise in promises.items():
-            _write_if_changed(self._disk, format_promise_name(version, member), promise)
-        _write_if_changed(self._disk, format_token_name(version), token)
+            _write_if_changed(self._disk, format_install_promise_file_name(version, member), promise)
+        _write_if_changed(self._disk, format_token_file_name(version), token)
 
     @property
     def installing_token(self) -> bytes | None:
@@ -94,11 +94,11 @@ class DomainDocuments:
 
     def token(self, version: int) -> bytes | None:
         """Return the domain token with this version, without verifying it; None if there is none."""
-        return self._disk.read(format_token_name(version))
+        return self._disk.read(format_token_file_name(version))
 
     def promises(self, version: int, members: Iterable[ModuleId]) -> dict[ModuleId, bytes]:
         """Return these modules' stored promises to install a domain token version, without verifying signatures."""
-        found = {member: self._disk.read(format_promise_name(version, member)) for member in members}
+        found = {member: self._disk.read(format_install_promise_file_name(version, member)) for member in members}
         return {member: promise for member, promise in found.items() if promise is not None}
 
 
@@ -146,17 +146,17 @@ class DomainDirectory:
         """The Ed25519 identity keys of the domain's security modules, by module ID."""
         return {member.id: member.ed25519 for member in self._state.members}
 
-    def successors(self) -> Iterator[tuple[DomainState, VerifiedSuccessorToken]]:
+    def iter_verified_tokens(self) -> Iterator[tuple[DomainState, VerifiedNextToken]]:
         """Verify each domain token after the genesis again, and yield it with the domain state that it replaces.
 
         Raises the same errors as ``refresh``.
         """
         state = genesis.verify_genesis(self.genesis)
-        yield from _verify_successors(self._disk, state, state.domain)
+        yield from _verify_next_tokens(self._disk, state, state.domain)
 
-    def promises(self, predecessor: DomainState, successor: VerifiedSuccessorToken) -> tuple[bytes, ...]:
+    def read_install_promises(self, predecessor: DomainState, successor: VerifiedNextToken) -> tuple[bytes, ...]:
         """Return the modules' signed promises to install this domain token, which show that it is the valid one."""
-        members = sorted(get_members_that_must_promise(predecessor, successor))
+        members = sorted(get_members_that_must_promise_install(predecessor, successor))
         return tuple(DomainDocuments(self._disk).promises(successor.state.version, members).values())
 
     def refresh(self) -> None:
@@ -165,18 +165,18 @@ class DomainDirectory:
         An invalid token, or one that lacks the modules' promises to install it, raises a Refusal. The valid tokens
         before it are still accepted.
         """
-        for _, successor in _verify_successors(self._disk, self._state, self._hash):
+        for _, successor in _verify_next_tokens(self._disk, self._state, self._hash):
             self._state, self._hash, self.token = successor.state, successor.hash, successor.encoded
 
 
-def _verify_successors(
+def _verify_next_tokens(
     disk: Disk, state: DomainState, token: bytes
-) -> Iterator[tuple[DomainState, VerifiedSuccessorToken]]:
+) -> Iterator[tuple[DomainState, VerifiedNextToken]]:
     documents = DomainDocuments(disk)
     while (encoded := documents.token(state.version + 1)) is not None:
-        successor = verify_successor(state, token, encoded, None)
-        promises = documents.promises(successor.state.version, get_members_that_must_promise(state, successor))
-        require_promises(state, token, successor, promises.values())
+        successor = verify_next_token(state, token, encoded, None)
+        promises = documents.promises(successor.state.version, get_members_that_must_promise_install(state, successor))
+        require_install_promises(state, token, successor, promises.values())
         yield state, successor
         state, token = successor.state, successor.hash
 

@@ -4,7 +4,7 @@ from collections.abc import Mapping, Sequence
 from typing import Final
 
 from keystead.core.domain.installation import InstallationStage
-from keystead.core.domain_description import DomainProgressReader, RotationBacklog, StoredVersion
+from keystead.core.domain_description import DomainProgressReader, RotationBacklog, StoredDomainVersion
 from keystead.core.domain_key_rotation.rotation import Rotation
 from keystead.identifiers import DomainKeyId, ModuleId
 from keystead.persistence import domain_tokens, rotations
@@ -26,16 +26,16 @@ class SqlDomainProgressReader(DomainProgressReader):
     def __init__(self, database: Database) -> None:
         self._database = database
 
-    async def list_versions(self, limit: int) -> Sequence[StoredVersion]:
+    async def list_versions(self, limit: int) -> Sequence[StoredDomainVersion]:
         """Return the most recent domain tokens that the coordinator accepted, newest first."""
         return [
-            StoredVersion(
+            StoredDomainVersion(
                 version=version,
                 token=token,
                 accepted=decided,
                 stage=InstallationStage(stage),
-                promised=await self._fetch_members(domain_tokens.SELECT_PROMISES, token_hash),
-                installed=await self._fetch_members(domain_tokens.SELECT_INSTALLATIONS, token_hash),
+                promised=await self._fetch_members(domain_tokens.SELECT_INSTALL_PROMISES, token_hash),
+                installed=await self._fetch_members(domain_tokens.SELECT_MEMBER_INSTALLATIONS, token_hash),
             )
             for token_hash, version, token, decided, stage in await self._database.scan(_SELECT_NEWEST_TOKENS, (limit,))
         ]

@@ -15,29 +15,29 @@ from keystead.errors import ConflictError
 from keystead.identifiers import DomainId, ModuleId, OperatorId
 from keystead.persistence.database import ConstraintViolation, Database, Transaction
 
-UPSERT_SUBMISSION: Final = """
+UPSERT_PENDING_SUBMISSION: Final = """
 INSERT INTO domain_tokens (hash, version, predecessor, token, submitter, decision, decided, stage)
 VALUES (?, ?, ?, ?, ?, ?, ?, ?)
 ON CONFLICT (hash) DO UPDATE SET submitter = excluded.submitter, decision = excluded.decision,
     decided = excluded.decided, stage = excluded.stage WHERE domain_tokens.stage IS NULL
 """
-INSERT_PROMISE: Final = """
+INSERT_INSTALL_PROMISE: Final = """
 INSERT INTO domain_promises (token, member, promise) VALUES (?, ?, ?) ON CONFLICT (token, member) DO NOTHING
 """
-INSERT_INSTALLATION: Final = """
+INSERT_MEMBER_INSTALLATION: Final = """
 INSERT INTO domain_installations (token, member, installed) VALUES (?, ?, ?) ON CONFLICT (token, member) DO NOTHING
 """
 UPDATE_TOKEN_STAGE_SQL: Final = "UPDATE domain_tokens SET stage = ? WHERE hash = ? AND stage <> ?"  # noqa: S105
 """An installed token stays installed, even if an outdated coordinator writes another stage."""
-UPSERT_ABANDONMENT: Final = """
+UPSERT_ABANDONMENT_REQUEST: Final = """
 INSERT INTO domain_abandonments (token, approved) VALUES (?, ?)
 ON CONFLICT (token) DO UPDATE SET approved = excluded.approved
 """
-DELETE_STALE_RELEASES: Final = """
+DELETE_STALE_ABANDON_CONFIRMATIONS: Final = """
 DELETE FROM domain_releases WHERE token = ?
     AND NOT EXISTS (SELECT 1 FROM domain_abandonments WHERE token = ? AND approved = ?)
 """
-INSERT_RELEASE: Final = """
+INSERT_ABANDON_CONFIRMATION: Final = """
 INSERT INTO domain_releases (token, member, release) VALUES (?, ?, ?) ON CONFLICT (token, member) DO NOTHING
 """
 MARK_TOKEN_ABANDONED_SQL: Final = (
@@ -49,18 +49,18 @@ SELECT hash, token, submitter, decided, stage FROM domain_tokens WHERE stage IS 
 SELECT_ABANDONED_TOKENS: Final = """
 SELECT hash, token, submitter, decided, CAST(? AS BIGINT) FROM domain_tokens WHERE decision = ? ORDER BY version
 """
-SELECT_ABANDONMENT: Final = "SELECT approved FROM domain_abandonments WHERE token = ?"
-SELECT_RELEASES: Final = "SELECT member, release FROM domain_releases WHERE token = ?"
-SELECT_PROMISES: Final = "SELECT member, promise FROM domain_promises WHERE token = ?"
+SELECT_ABANDONMENT_REQUEST: Final = "SELECT approved FROM domain_abandonments WHERE token = ?"
+SELECT_ABANDON_CONFIRMATIONS: Final = "SELECT member, release FROM domain_releases WHERE token = ?"
+SELECT_INSTALL_PROMISES: Final = "SELECT member, promise FROM domain_promises WHERE token = ?"
 DATABASE_HAS_DOMAIN_SQL: Final = "SELECT EXISTS (SELECT 1 FROM domain_keys) OR EXISTS (SELECT 1 FROM domain_tokens)"
 _SELECT_ANY_KEY: Final = "SELECT 1 FROM keys LIMIT 1"
-_DELETE_DOMAIN_STATEMENTS: Final = (
+_DELETE_DOMAIN_SQL_STATEMENTS: Final = (
     "DELETE FROM domain_promises WHERE token IN (SELECT hash FROM domain_tokens WHERE predecessor = ?)",
     "DELETE FROM domain_installations WHERE token IN (SELECT hash FROM domain_tokens WHERE predecessor = ?)",
     "DELETE FROM domain_tokens WHERE predecessor = ?",
 )
 _DELETE_ORPHANED_DOMAIN_KEYS: Final = "DELETE FROM domain_keys WHERE NOT EXISTS (SELECT 1 FROM domain_tokens)"
-SELECT_INSTALLATIONS: Final = "SELECT member, installed FROM domain_installations WHERE token = ?"
+SELECT_MEMBER_INSTALLATIONS: Final = "SELECT member, installed FROM domain_installations WHERE token = ?"
 
 
 async def is_database_unused(database: Database, unfinished: DomainId | None) -> bool:
@@ -72,7 +72,7 @@ async def is_database_unused(database: Database, unfinished: DomainId | None) ->
 
     async def work(transaction: Transaction) -> bool:
         if unfinished is not None and not await transaction.fetch(_SELECT_ANY_KEY):
-            for statement in _DELETE_DOMAIN_STATEMENTS:
+            for statement in _DELETE_DOMAIN_SQL_STATEMENTS:
                 await transaction.execute(statement, (unfinished,))
             await transaction.execute(_DELETE_ORPHANED_DOMAIN_KEYS)
         ((is_used,),) = await transaction.fetch(DATABASE_HAS_DOMAIN_SQL)
@@ -93,37 +93,37 @@ class SqlTokenRepository(TokenRepository):
         A database constraint ensures that only one token is accepted as the next version after any given token.
         """
         with durable(DurableStep.DECISION):
-            await self._database.write(partial(_record_submission, submission))
+            await self._database.write(partial(_save_submitted_token, submission))
 
-    async def save_promise(self, token: bytes, member: ModuleId, promise: bytes) -> None:
+    async def save_install_promise(self, token: bytes, member: ModuleId, promise: bytes) -> None:
         """Store a module's signed promise to install this domain token and no other of the same version."""
         with durable(DurableStep.PROMISE):
             await self._database.write(
-                lambda transaction: transaction.execute(INSERT_PROMISE, (token, member, promise))
+                lambda transaction: transaction.execute(INSERT_INSTALL_PROMISE, (token, member, promise))
             )
 
     async def save_installation(self, token: bytes, member: ModuleId, now: int) -> None:
         """Record that a module has installed a domain token."""
         with durable(DurableStep.INSTALLATION):
             await self._database.write(
-                lambda transaction: transaction.execute(INSERT_INSTALLATION, (token, member, now))
+                lambda transaction: transaction.execute(INSERT_MEMBER_INSTALLATION, (token, member, now))
             )
 
     async def set_stage(self, token: bytes, stage: InstallationStage) -> None:
         """Record how far the installation of a domain token has progressed."""
         with durable(DurableStep.STAGE):
-            await self._database.write(lambda transaction: _set_stage(transaction, token, stage))
+            await self._database.write(lambda transaction: _set_installation_stage(transaction, token, stage))
 
-    async def save_abandonment(self, token: bytes, approved: bytes) -> None:
+    async def save_abandonment_request(self, token: bytes, approved: bytes) -> None:
         """Store the request, approved by a quorum of operators, to cancel the installation of a domain token."""
         with durable(DurableStep.ABANDONMENT):
-            await self._database.write(partial(_save_abandonment, token, approved))
+            await self._database.write(partial(_store_abandonment_request, token, approved))
 
-    async def save_release(self, token: bytes, member: ModuleId, release: bytes) -> None:
+    async def save_abandon_confirmation(self, token: bytes, member: ModuleId, release: bytes) -> None:
         """Store a module's signed confirmation that it will not install an abandoned domain token."""
         with durable(DurableStep.RELEASE):
             await self._database.write(
-                lambda transaction: transaction.execute(INSERT_RELEASE, (token, member, release))
+                lambda transaction: transaction.execute(INSERT_ABANDON_CONFIRMATION, (token, member, release))
             )
 
     async def mark_abandoned(self, token: bytes) -> None:
@@ -144,7 +144,7 @@ class SqlTokenRepository(TokenRepository):
         return await self._database.write(_read_accepted_tokens)
 
 
-async def _record_submission(submission: TokenSubmission, transaction: Transaction) -> None:
+async def _save_submitted_token(submission: TokenSubmission, transaction: Transaction) -> None:
     stage = int(InstallationStage.ACCEPTED) if submission.decision is SubmissionDecision.ACCEPTED else None
     position = submission.position
     values = (
@@ -158,19 +158,19 @@ async def _record_submission(submission: TokenSubmission, transaction: Transacti
         stage,
     )
     try:
-        await transaction.execute(UPSERT_SUBMISSION, values)
+        await transaction.execute(UPSERT_PENDING_SUBMISSION, values)
     except ConstraintViolation:
         raise ConflictError("another token was accepted after the same predecessor") from None
 
 
-async def _set_stage(transaction: Transaction, token: bytes, stage: InstallationStage) -> None:
+async def _set_installation_stage(transaction: Transaction, token: bytes, stage: InstallationStage) -> None:
     await transaction.execute(UPDATE_TOKEN_STAGE_SQL, (int(stage), token, int(InstallationStage.INSTALLED)))
 
 
-async def _save_abandonment(token: bytes, approved: bytes, transaction: Transaction) -> None:
-    await transaction.execute(DELETE_STALE_RELEASES, (token, token, approved))
-    await transaction.execute(UPSERT_ABANDONMENT, (token, approved))
-    await _set_stage(transaction, token, InstallationStage.ABANDONING)
+async def _store_abandonment_request(token: bytes, approved: bytes, transaction: Transaction) -> None:
+    await transaction.execute(DELETE_STALE_ABANDON_CONFIRMATIONS, (token, token, approved))
+    await transaction.execute(UPSERT_ABANDONMENT_REQUEST, (token, approved))
+    await _set_installation_stage(transaction, token, InstallationStage.ABANDONING)
 
 
 async def _read_accepted_tokens(transaction: Transaction) -> list[AcceptedToken]:
@@ -187,10 +187,10 @@ async def _read_abandoned_tokens(transaction: Transaction) -> list[AcceptedToken
 async def _read_token(
     transaction: Transaction, token_hash: bytes, token: bytes, submitter: bytes, decided: int, stage: int
 ) -> AcceptedToken:
-    approved = await transaction.fetch(SELECT_ABANDONMENT, (token_hash,))
+    approved = await transaction.fetch(SELECT_ABANDONMENT_REQUEST, (token_hash,))
     promises, installed, releases = [
         {ModuleId(member): value for member, value in await transaction.fetch(statement, (token_hash,))}
-        for statement in (SELECT_PROMISES, SELECT_INSTALLATIONS, SELECT_RELEASES)
+        for statement in (SELECT_INSTALL_PROMISES, SELECT_MEMBER_INSTALLATIONS, SELECT_ABANDON_CONFIRMATIONS)
     ]
     return AcceptedToken(
         token=token,

@@ -18,14 +18,14 @@ _POSTGRESQL_SCHEMES: Final = ("postgresql://", "postgres://")
 _SELECT_SERVER_TIME_MS: Final = "SELECT CAST(EXTRACT(EPOCH FROM clock_timestamp()) * 1000 AS BIGINT)"
 
 
-def is_url(repository: str) -> bool:
+def is_postgresql_url(repository: str) -> bool:
     """Return whether a repository location is a PostgreSQL URL. Otherwise it is the path of a SQLite file."""
     return repository.startswith(_POSTGRESQL_SCHEMES)
 
 
 def format_display_name(repository: str) -> str:
     """Return a repository's name for messages, without the credentials that a URL may have."""
-    if not is_url(repository):
+    if not is_postgresql_url(repository):
         return repository
     scheme, _, rest = repository.partition("://")
     return f"{scheme}://{rest.partition('?')[0].rpartition('@')[2]}"
@@ -33,7 +33,7 @@ def format_display_name(repository: str) -> str:
 
 def open_database(repository: str) -> Database:
     """Return the database of a repository, which connects when it is used."""
-    if is_url(repository):
+    if is_postgresql_url(repository):
         from keystead.persistence.postgresql import PostgresqlDatabase  # noqa: PLC0415 - takes 70 ms to load
 
         return PostgresqlDatabase(repository)
@@ -46,7 +46,7 @@ def open_standbys(
     repository: str, database: Database, primary: Queries, clock: Clock, max_lag_seconds: float
 ) -> "PostgresqlStandbys | None":
     """Return a reader for the repository's standbys (see ``PostgresqlStandbys``); None if it has only one server."""
-    if not is_url(repository) or max_lag_seconds <= 0:
+    if not is_postgresql_url(repository) or max_lag_seconds <= 0:
         return None
     from keystead.persistence import postgresql, standbys  # noqa: PLC0415 - as above
 
@@ -68,7 +68,7 @@ async def open_database_context(repository: str) -> AsyncIterator[Database]:
 
 async def wait_for_server_list(repository: str) -> None:
     """Wait until the address of at least one PostgreSQL server is known. Returns immediately for SQLite."""
-    if is_url(repository):
+    if is_postgresql_url(repository):
         from keystead.persistence import postgresql  # noqa: PLC0415 - as above
 
         await postgresql.wait_for_server_list(repository)
@@ -85,7 +85,7 @@ async def upgrade(repository: str) -> None:
 
     Raises RepositoryUnavailable, and OperatorError for a database of a newer version of Keystead.
     """
-    if is_url(repository):
+    if is_postgresql_url(repository):
         from keystead.persistence import postgresql  # noqa: PLC0415 - as above
 
         await postgresql.upgrade(repository)
@@ -100,7 +100,7 @@ async def undo_upgrade(repository: str) -> bool:
 
     Raises RepositoryUnavailable.
     """
-    if is_url(repository):
+    if is_postgresql_url(repository):
         from keystead.persistence import postgresql  # noqa: PLC0415 - as above
 
         return await postgresql.undo_upgrade(repository)
@@ -114,7 +114,7 @@ async def require_known_revision(repository: str) -> None:
 
     Raises RepositoryUnavailable if there is no database.
     """
-    if is_url(repository):
+    if is_postgresql_url(repository):
         from keystead.persistence import postgresql  # noqa: PLC0415 - as above
 
         await postgresql.require_known_revision(repository)

@@ -12,8 +12,8 @@ from typing import Final
 
 import msgspec
 
-from keystead.core.audit.event_counts import CounterKey, list_counted_operations, rank_names
-from keystead.core.protocols.event_counts import MAX_RANKED_NAMES, SLOT_MS, CountQuery, Ranking
+from keystead.core.audit.event_counts import CounterKey, list_counted_operations, rank_names_by_event_count
+from keystead.core.protocols.event_counts import MAX_RANKING_ENTRIES, TIME_SLOT_DURATION_MS, CountQuery, Ranking
 from keystead.primitives.digest import sha256
 
 COUNTER_SCHEMA: Final = """
@@ -27,31 +27,32 @@ COUNTER_SCHEMA: Final = """
 """
 MAX_COUNTERS_PER_QUERY: Final = 1_000_000
 """Stops one account from monopolizing the event reader. A query that reaches the limit omits its oldest periods."""
-_ANY_KEY: Final = 0
+_ALL_KEYS_HASH: Final = 0
 """Takes the place of a key's hash in the counters that are not specific to one key."""
-_MATCHES_FILTERS: Final = """
+_FILTER_CONDITION_SQL: Final = """
     (:user_name = '' OR :user_name IN (caller, session)) AND (:has_error IS NULL OR has_error = :has_error)
     AND (:operations IS NULL OR operation IN (SELECT value FROM json_each(:operations)))
 """
-_SELECT_SLOT: Final = f"""
-    SELECT caller, operation, has_error, sum(events * ({_MATCHES_FILTERS})), count(*) FROM counters
+_SELECT_TIME_SLOT_COUNTS: Final = f"""
+    SELECT caller, operation, has_error, sum(events * ({_FILTER_CONDITION_SQL})), count(*) FROM counters
     WHERE account = :account AND slot = :slot AND key = :key GROUP BY caller, operation, has_error
 """  # noqa: S608 - only constants
-_SELECT_OLDEST_SLOT_OVER_LIMIT: Final = """
+_SELECT_TIME_SLOT_AT_COUNTER_LIMIT: Final = """
     SELECT slot FROM counters WHERE account = :account AND slot BETWEEN :first AND :last
     ORDER BY slot DESC LIMIT 1 OFFSET :limit
 """
 _SELECT_BUSIEST_KEYS: Final = f"""
     SELECT arn, total FROM (
         SELECT key, sum(events) AS total FROM counters
-        WHERE account = :account AND slot BETWEEN :first AND :last AND key <> {_ANY_KEY} AND {_MATCHES_FILTERS}
-        GROUP BY key ORDER BY total DESC LIMIT {MAX_RANKED_NAMES}
+        WHERE account = :account AND slot BETWEEN :first AND :last AND key <> {_ALL_KEYS_HASH}
+            AND {_FILTER_CONDITION_SQL}
+        GROUP BY key ORDER BY total DESC LIMIT {MAX_RANKING_ENTRIES}
     ) AS busiest CROSS JOIN counted_keys ON account = :account AND counted_keys.key = busiest.key ORDER BY total DESC
 """  # noqa: S608 - only constants
 
 
 class EventTotals(msgspec.Struct, frozen=True):
-    """One account's event counts at one security module. The fields mean the same as in TrailCounts."""
+    """One account's event counts at one security module. The fields mean the same as in AuditTrailCounts."""
 
     since: int
     periods: tuple[tuple[int, int], ...]
@@ -61,7 +62,7 @@ class EventTotals(msgspec.Struct, frozen=True):
     keys_since: int
 
 
-def change_counters(database: sqlite3.Connection, account: int, changes: Mapping[CounterKey, int]) -> None:
+def update_counters(database: sqlite3.Connection, account: int, changes: Mapping[CounterKey, int]) -> None:
     """Add ``changes``, which may be negative, to an account's event counters; delete counters that reach zero."""
     counters = [
         (account, slot, _hash_key(arn), *properties, change) for (slot, arn, *properties), change in changes.items()
@@ -104,33 +105,35 @@ def read_totals(database: sqlite3.Connection, account: int | None, query: CountQ
     periods = [[0, 0] for _ in range(query.periods)]
     callers, operations = Counter[str](), Counter[str]()
     since, remaining = 0, MAX_COUNTERS_PER_QUERY
-    for slot in reversed(query.slots):
+    for slot in reversed(query.time_slots):
         if remaining <= 0:
-            since = (slot + 1) * SLOT_MS
+            since = (slot + 1) * TIME_SLOT_DURATION_MS
             break
         period = periods[(slot - query.first_slot) // query.slots_per_period]
-        for caller, operation, has_error, events, read in database.execute(_SELECT_SLOT, parameters | {"slot": slot}):
+        for caller, operation, has_error, events, read in database.execute(
+            _SELECT_TIME_SLOT_COUNTS, parameters | {"slot": slot}
+        ):
             remaining -= read
             if events:
                 period[has_error] += events
                 callers[caller] += events
                 operations[operation] += events
     keys, keys_since = (
-        (_name_filtered_key(database, parameters, callers.total()), 0)
+        (_build_single_key_ranking(database, parameters, callers.total()), 0)
         if query.key
-        else _rank_keys(database, parameters, query.slots)
+        else _rank_keys(database, parameters, query.time_slots)
     )
     return EventTotals(
         since=since,
         periods=tuple([(succeeded, failed) for succeeded, failed in periods]),
-        callers=rank_names(callers.items(), MAX_RANKED_NAMES),
-        operations=rank_names(operations.items(), MAX_RANKED_NAMES),
+        callers=rank_names_by_event_count(callers.items(), MAX_RANKING_ENTRIES),
+        operations=rank_names_by_event_count(operations.items(), MAX_RANKING_ENTRIES),
         keys=keys,
         keys_since=keys_since,
     )
 
 
-def _name_filtered_key(database: sqlite3.Connection, parameters: Mapping[str, object], events: int) -> Ranking:
+def _build_single_key_ranking(database: sqlite3.Connection, parameters: Mapping[str, object], events: int) -> Ranking:
     found = database.execute("SELECT arn FROM counted_keys WHERE account = :account AND key = :key", parameters)
     return tuple([(arn, events) for (arn,) in found if events])
 
@@ -141,14 +144,14 @@ def _rank_keys(database: sqlite3.Connection, parameters: Mapping[str, object], s
     That time is 0 unless the query reached MAX_COUNTERS_PER_QUERY, in which case its oldest time slots are omitted.
     """
     bounded = {**parameters, "first": slots[0], "last": slots[-1], "limit": MAX_COUNTERS_PER_QUERY}
-    omitted = database.execute(_SELECT_OLDEST_SLOT_OVER_LIMIT, bounded).fetchone()
+    omitted = database.execute(_SELECT_TIME_SLOT_AT_COUNTER_LIMIT, bounded).fetchone()
     first = slots[0] if omitted is None else omitted[0] + 1
     ranking = tuple(database.execute(_SELECT_BUSIEST_KEYS, bounded | {"first": first}))
-    return ranking, 0 if omitted is None else first * SLOT_MS
+    return ranking, 0 if omitted is None else first * TIME_SLOT_DURATION_MS
 
 
 @lru_cache(4096)
 def _hash_key(arn_or_id: str) -> int:
     """Return the number that stands for a key in the counters, because numbers are much faster to sort than ARNs."""
     key_id = arn_or_id.rpartition("/")[2]
-    return int.from_bytes(sha256(key_id.encode())[:8], "big", signed=True) if arn_or_id else _ANY_KEY
+    return int.from_bytes(sha256(key_id.encode())[:8], "big", signed=True) if arn_or_id else _ALL_KEYS_HASH

@@ -25,11 +25,11 @@ from keystead.core.audit.blocks import (
 from keystead.core.audit.event_counts import CounterKey, iter_counters
 from keystead.core.audit.lookup import list_lookup_attributes
 from keystead.core.audit.reading import iter_entries
-from keystead.core.ports import LogUsage
+from keystead.core.ports import LogDiskUsage
 from keystead.core.protocols.event_counts import CountQuery
 from keystead.core.request_ids import derive_event_id
 from keystead.identifiers import ModuleId
-from keystead.persistence.event_counters import COUNTER_SCHEMA, EventTotals, change_counters, read_totals
+from keystead.persistence.event_counters import COUNTER_SCHEMA, EventTotals, read_totals, update_counters
 from keystead.primitives.digest import sha256
 
 _SCHEMA_VERSION: Final = 2
@@ -60,7 +60,7 @@ _UPGRADE_TO_VERSION_2: Final = f"""
 """  # noqa: S608 - only constants
 _CORRUPTION_ERRORS: Final = ("SQLITE_CORRUPT", "SQLITE_NOTADB")
 _BATCH_ROWS: Final = 1_000
-_NO_LIMIT: Final = 2**53 - 1
+_MAX_INTEGER: Final = 2**53 - 1
 
 
 class TrailPosition(msgspec.Struct, frozen=True):
@@ -180,7 +180,7 @@ class EventIndex:
             self._database.execute("BEGIN")
             trail, since, until = self._get_trail(module)
             if has_earlier and not until:
-                since = _NO_LIMIT  # until the first record is indexed
+                since = _MAX_INTEGER  # until the first record is indexed
             counted = defaultdict[int, Counter[CounterKey]](Counter)
             for encoded in added:
                 uses = ACCOUNT_RECORDS_CODEC.decode(encoded)
@@ -189,7 +189,7 @@ class EventIndex:
                 account, before = self._get_or_create_account_id(trail, uses.account), uses.before.uses
                 self._database.execute(
                     "INSERT INTO uses (account, before, last, time, content) VALUES (?, ?, ?, ?, ?)",
-                    (account, before, uses.last, until, encoded),
+                    (account, before, uses.last_sequence_number, until, encoded),
                 )
                 self._database.executemany(
                     "INSERT INTO attributes VALUES (?, ?, ?)",
@@ -197,7 +197,7 @@ class EventIndex:
                 )
                 counted[account].update(iter_counters(uses))
             for account, changes in counted.items():
-                change_counters(self._database, account, changes)
+                update_counters(self._database, account, changes)
             self._database.execute(
                 "UPDATE trails SET part = ?, end = ?, digest = ?, since = ?, until = ? WHERE id = ?",
                 (position.part, position.end, position.digest, since, until, trail),
@@ -228,7 +228,7 @@ class EventIndex:
         ).fetchone()
         return None if found is None else int(found[0])
 
-    def get_account_ends(self, module: ModuleId) -> dict[str, AccountHashChainHead]:
+    def get_account_hash_chain_heads(self, module: ModuleId) -> dict[str, AccountHashChainHead]:
         """Return, for each account, the sequence number and digest of its last indexed audit record from a module."""
         found = self._database.execute(
             "SELECT accounts.account, max(before), last, content FROM uses JOIN accounts ON accounts.id = uses.account "
@@ -253,7 +253,7 @@ class EventIndex:
         If that is the account's newest record, the result may be any higher number instead.
         """
         known = self._find_account_id(module, account)
-        low, high = 0, _NO_LIMIT
+        low, high = 0, _MAX_INTEGER
         while low < high:
             middle = (low + high) // 2
             found = self._database.execute(
@@ -325,13 +325,13 @@ class EventIndex:
                         "INSERT OR IGNORE INTO attributes VALUES (?, ?, ?)",
                         [(account, number, before) for number in _hash_attributes(module, uses)],
                     )
-            change_counters(self._database, account, changes)
+            update_counters(self._database, account, changes)
             self._database.execute(
                 "UPDATE accounts SET uncounted = ? WHERE id = ?", (rows[-1][0] if rows else 0, account)
             )
         return True
 
-    def usage(self) -> LogUsage:
+    def get_disk_usage(self) -> LogDiskUsage:
         """Return the index's used and free disk space, and the row ID and time of its oldest records."""
         pages, unused, size = [
             int(self._database.execute(f"PRAGMA {name}").fetchone()[0])
@@ -341,7 +341,7 @@ class EventIndex:
         number, changed = oldest or (0, 0)
         disk = statvfs(self._file.parent)
         free = disk.f_bavail * disk.f_frsize + unused * size
-        return LogUsage(number, changed, (pages - unused) * size, free, disk.f_blocks * disk.f_frsize)
+        return LogDiskUsage(number, changed, (pages - unused) * size, free, disk.f_blocks * disk.f_frsize)
 
     def remove_oldest(self) -> None:
         """Delete one batch of the oldest records."""
@@ -365,7 +365,7 @@ class EventIndex:
                 if before >= uncounted:
                     counted[account].subtract(iter_counters(uses))
             for account, changes in counted.items():
-                change_counters(self._database, account, changes)
+                update_counters(self._database, account, changes)
 
 
 def _hash_attributes(module: ModuleId, uses: AccountRecords) -> set[int]:

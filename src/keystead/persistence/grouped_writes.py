@@ -35,7 +35,7 @@ class WriteGrouper:
             running.add_done_callback(self._running.discard)
         return await result
 
-    async def finish(self) -> None:
+    async def wait_for_pending_writes(self) -> None:
         """Wait until all submitted writes have finished."""
         await asyncio.gather(*self._running)
 

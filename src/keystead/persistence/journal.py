@@ -69,7 +69,7 @@ class SqlJournal:
         """
 
         async def read(transaction: Transaction) -> list[JournalEntry] | None:
-            if after is not None and not await contains(transaction, after):
+            if after is not None and not await contains_checkpoint(transaction, after):
                 return None
             return await _read_entries(transaction, _SELECT_LATER_ENTRY_SIZES, 0 if after is None else after.position)
 
@@ -91,7 +91,7 @@ class SqlJournal:
         # Read the pending changes first. In the other order, a change would be missed if a coordinator moved it into
         # the journal between the two reads.
         after = 0
-        while last := await _find_last_pending(self._database, after):
+        while last := await _find_pending_batch_end(self._database, after):
             for (content,) in await self._database.fetch(_SELECT_PENDING_CHANGES, (after, last)):
                 yield content
             after = last
@@ -116,7 +116,7 @@ class SqlJournal:
 
     async def discard_pending(self) -> None:
         """Delete the recorded changes that have not been appended to the journal yet."""
-        if await _find_last_pending(self._database, 0):
+        if await _find_pending_batch_end(self._database, 0):
             await self._database.write(
                 lambda transaction: transaction.execute(_DELETE_PENDING_CHANGES, (_MAX_POSITION,))
             )
@@ -169,7 +169,7 @@ async def read_newest(queries: Queries | Transaction) -> Checkpoint | None:
     return Checkpoint(rows[0][0], rows[0][1], rows[0][2]) if rows else None
 
 
-async def contains(queries: Queries | Transaction, checkpoint: Checkpoint) -> bool:
+async def contains_checkpoint(queries: Queries | Transaction, checkpoint: Checkpoint) -> bool:
     """Return whether the journal has an entry with this checkpoint's position and hash."""
     rows = await queries.fetch(_SELECT_HASH_AT_POSITION, (checkpoint.position,))
     return bool(rows) and rows[0][0] == checkpoint.hash
@@ -187,7 +187,7 @@ async def _read_entries(queries: Queries | Transaction, size_query: str, bound: 
     return [JournalEntry(*row) for row in await queries.fetch(_SELECT_ENTRIES, (first, last))]
 
 
-async def _find_last_pending(queries: Queries, after: int) -> int:
+async def _find_pending_batch_end(queries: Queries, after: int) -> int:
     """Return the row ID of the last change in the next batch of pending changes; 0 if there is none."""
     sizes = await queries.fetch(_SELECT_PENDING_CHANGE_SIZES, (after, MAX_BATCH_ROWS))
     return int(sizes[journal.count_items_fitting_batch(size for _, size in sizes) - 1][0]) if sizes else 0

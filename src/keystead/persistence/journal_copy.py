@@ -12,7 +12,7 @@ from keystead.persistence.journal import SqlJournal
 
 JOURNAL_DIRECTORY: Final = "journal"
 """Name of the directory for the copy, next to the coordinator's operator key."""
-_MAX_DISK_SHARE: Final = 0.1
+_MAX_DISK_FRACTION: Final = 0.1
 _SUPERSEDED_SUFFIX: Final = ".superseded"
 
 
@@ -57,7 +57,7 @@ class JournalCopy:
     def _create(self) -> None:
         try:
             self.path.parent.mkdir(mode=0o700, exist_ok=True)
-            disk_share = int(shutil.disk_usage(self.path.parent).total * _MAX_DISK_SHARE)
+            disk_share = int(shutil.disk_usage(self.path.parent).total * _MAX_DISK_FRACTION)
             self.max_bytes = min(MAX_RETAINED_BYTES, disk_share)
             self.path.touch(mode=0o600)  # SQLite would make it readable for others
         except OSError as error:

@@ -8,7 +8,7 @@ from keystead.persistence.schema import SELECT_INSTALLED_REVISIONS
 
 FIRST_SCHEMA_REVISION_WITH_JOURNAL: Final = "0011"
 INSERT_PENDING_CHANGE: Final = "INSERT INTO journal_pending (content) VALUES (?)"
-_INSERT_PENDING_UNLESS_STOPPED: Final = """
+_INSERT_CHANGE_UNLESS_WRITES_BLOCKED: Final = """
 INSERT INTO journal_pending (content) SELECT CAST(? AS BLOB)
 WHERE NOT EXISTS (SELECT 1 FROM lost_changes WHERE recovered = 0)
 """
@@ -32,7 +32,7 @@ class ChangeRecorder:
             self._has_journal = await has_journal(transaction)
         if not self._has_journal:
             return []
-        return [(INSERT_PENDING_CHANGE if revokes_access else _INSERT_PENDING_UNLESS_STOPPED, (content,))]
+        return [(INSERT_PENDING_CHANGE if revokes_access else _INSERT_CHANGE_UNLESS_WRITES_BLOCKED, (content,))]
 
     async def record(self, content: bytes, transaction: Transaction) -> None:
         """Record a change in the journal; raises ChangesStopped while writes are blocked after a data loss."""
@@ -47,10 +47,10 @@ async def has_journal(queries: Transaction | Queries) -> bool:
 
 async def execute_journal_statements(statements: list[Statement], transaction: Transaction) -> None:
     """Run the SQL statements from ``build_statements``; raises ChangesStopped while writes are blocked."""
-    require_recorded([await transaction.execute(*statement) for statement in statements])
+    require_change_recorded([await transaction.execute(*statement) for statement in statements])
 
 
-def require_recorded(row_counts: list[int]) -> None:
+def require_change_recorded(row_counts: list[int]) -> None:
     """Raise ChangesStopped if the statement that records a change in the journal inserted no row.
 
     That happens while writes are blocked because the database has lost committed changes.

@@ -7,10 +7,10 @@ from keystead.core.journal import CHANGE_CODEC, KeyChangesEvent, KeyRemovedEvent
 from keystead.core.keys.record import UNLIMITED_KEY_QUOTA, KeyChange
 from keystead.persistence.database import Transaction
 from keystead.persistence.key_writer import INSERT_WRITABLE_DOMAIN_KEY_SQL, UPSERT_KEY_TOKEN, remove_key, write_change
-from keystead.persistence.rewrapping import build_metadata_update
+from keystead.persistence.rewrapping import build_metadata_update_sql
 from keystead.primitives.digest import sha256
 
-_UNKNOWN_TIME: Final = 0
+_UNKNOWN_TIME_MS: Final = 0
 
 
 async def replay_change(content: bytes, transaction: Transaction) -> None:
@@ -22,26 +22,26 @@ async def replay_change(content: bytes, transaction: Transaction) -> None:
     """
     match CHANGE_CODEC.decode(content):
         case KeyChangesEvent(change):
-            await _admit_domain_keys(change.keys, transaction)
+            await _register_domain_keys(change.keys, transaction)
             await write_change(change, UNLIMITED_KEY_QUOTA, [], transaction)
         case KeysRewrappedEvent(keys):
-            await _admit_domain_keys(keys, transaction)
+            await _register_domain_keys(keys, transaction)
             for key in keys:
                 await _replay_rewrap(key, transaction)
         case KeyRemovedEvent(key_id, head_hash):
             await remove_key(key_id, head_hash, transaction)
 
 
-async def _admit_domain_keys(keys: Sequence[KeyChange], transaction: Transaction) -> None:
+async def _register_domain_keys(keys: Sequence[KeyChange], transaction: Transaction) -> None:
     """Register the domain keys that a replayed change uses, in case the database lost them too."""
     domain_keys = {key.head_domain_key for key in keys} | {token.domain_key for key in keys for token in key.tokens}
     for domain_key in sorted(domain_keys):
-        await transaction.execute(INSERT_WRITABLE_DOMAIN_KEY_SQL, (domain_key, _UNKNOWN_TIME))
+        await transaction.execute(INSERT_WRITABLE_DOMAIN_KEY_SQL, (domain_key, _UNKNOWN_TIME_MS))
 
 
 async def _replay_rewrap(key: KeyChange, transaction: Transaction) -> None:
     """Replay the re-encryption of a key. Skip it if the key has changed since; a rotation will re-encrypt it again."""
     values = (key.head, sha256(key.head), key.head_domain_key, key.key_id, key.account, key.region, key.replaces)
-    if await transaction.execute(build_metadata_update(1), values):
+    if await transaction.execute(build_metadata_update_sql(1), values):
         for token in key.tokens:
             await transaction.execute(UPSERT_KEY_TOKEN, (key.key_id, token.version, token.domain_key, token.token))

@@ -3,7 +3,7 @@
 from collections.abc import Mapping
 from typing import Final
 
-from keystead.core.keys.kmip import format_object_entry
+from keystead.core.keys.kmip import format_owner_index_entry
 from keystead.core.keys.record import (
     ALIASES_ATTACHMENT,
     GRANTS_ATTACHMENT,
@@ -17,7 +17,7 @@ from keystead.errors import KeyRolledBack, RecordError
 from keystead.identifiers import AccountId, AliasName, KeyId, Region
 from keystead.persistence.database import Queries, Rows
 
-ROLLBACK_MARKER_ATTACHMENT_KIND: Final = "rolled_back"
+LOST_CHANGES_FLAG_ROW_KIND: Final = "rolled_back"
 """The ``kind`` in ``key_attachments`` of a row that flags a key for which the database has lost changes.
 
 The flag is stored there because it is then read together with the key, without an extra lookup.
@@ -117,7 +117,10 @@ class SqlKeyReader(KeyReader, SealedMetadataReader):
         self, account: AccountId, region: Region, owner: str, after: KeyId, limit: int
     ) -> list[KeyRecord]:
         """Return a page of an owner's KMIP objects, ordered by key ID; raises RecordError for a malformed row."""
-        bounds = (format_object_entry(owner, after), format_object_entry(owner, "~"))  # "~" sorts after every key ID
+        bounds = (
+            format_owner_index_entry(owner, after),
+            format_owner_index_entry(owner, "~"),
+        )  # "~" sorts after every key ID
         rows = await self._database.fetch(SELECT_KMIP_OBJECTS_PAGE, (account, region, *bounds, limit))
         return [_build_record_with_attachment(head, KMIP_ATTRIBUTES_ATTACHMENT, content) for head, content in rows]
 
@@ -167,7 +170,7 @@ def _build_key_record(rows: Rows, owner: KeyOwner | None) -> KeyRecord | None:
             head = _require_bytes(content)
         else:
             tokens[_require_int(version)] = _require_bytes(content)
-    if ROLLBACK_MARKER_ATTACHMENT_KIND in attachments:
+    if LOST_CHANGES_FLAG_ROW_KIND in attachments:
         raise KeyRolledBack("the database has lost changes to this key: see keystead status")
     return KeyRecord(head, tokens, attachments)
 

@@ -17,11 +17,11 @@ from keystead.core.keys.record import (
     KeyOwner,
     KeyTransaction,
 )
-from keystead.core.keys.repository import DomainKeyFence, KeyWriter
+from keystead.core.keys.repository import DomainKeyWriteFence, KeyWriter
 from keystead.errors import ConflictError, DuplicateError, FencedError, QuotaExceeded
 from keystead.identifiers import DomainKeyId, KeyId
 from keystead.persistence.database import ConstraintViolation, Database, Statement, Transaction, TransactionWork
-from keystead.persistence.journal_pending import ChangeRecorder, execute_journal_statements, require_recorded
+from keystead.persistence.journal_pending import ChangeRecorder, execute_journal_statements, require_change_recorded
 from keystead.primitives.digest import sha256
 
 SELECT_IS_DOMAIN_KEY_WRITABLE: Final = "SELECT writable FROM domain_keys WHERE id = ?"
@@ -43,7 +43,7 @@ INSERT INTO key_tokens (key_id, version, domain_key, token) VALUES (?, ?, ?, ?)
 ON CONFLICT (key_id, version) DO UPDATE SET domain_key = excluded.domain_key, token = excluded.token
 """  # noqa: S105 - not a secret
 DELETE_KEY_TOKEN: Final = "DELETE FROM key_tokens WHERE key_id = ? AND version = ?"  # noqa: S105 - not a secret
-SET_ATTACHMENT_SQL: Final = """
+UPSERT_KEY_ATTACHMENT: Final = """
 INSERT INTO key_attachments (key_id, kind, content) VALUES (?, ?, ?)
 ON CONFLICT (key_id, kind) DO UPDATE SET content = excluded.content
 """
@@ -57,12 +57,12 @@ DELETE_ALIAS_SQL: Final = "DELETE FROM aliases WHERE account = ? AND region = ? 
 SELECT_RETIRING_PRINCIPALS: Final = "SELECT principal FROM grant_retirers WHERE key_id = ?"
 DELETE_RETIRING_PRINCIPAL: Final = "DELETE FROM grant_retirers WHERE region = ? AND principal = ? AND key_id = ?"
 INSERT_RETIRING_PRINCIPAL: Final = "INSERT INTO grant_retirers (region, principal, key_id) VALUES (?, ?, ?)"
-SELECT_KEY_WITH_HEAD_HASH: Final = "SELECT 1 FROM keys WHERE key_id = ? AND head_hash = ?"
+SELECT_KEY_WITH_METADATA_HASH: Final = "SELECT 1 FROM keys WHERE key_id = ? AND head_hash = ?"
 PER_KEY_TABLES: Final = ("aliases", "grant_retirers", "key_attachments", "keys_left_behind", "key_tokens", "keys")
 INSERT_WRITABLE_DOMAIN_KEY_SQL: Final = (
     "INSERT INTO domain_keys (id, writable, added) VALUES (?, 1, ?) ON CONFLICT (id) DO NOTHING"
 )
-SET_DOMAIN_KEY_WRITE_FENCE_SQL: Final = "UPDATE domain_keys SET writable = 0 WHERE id = ?"
+BLOCK_DOMAIN_KEY_WRITES_SQL: Final = "UPDATE domain_keys SET writable = 0 WHERE id = ?"
 
 
 class SqlKeyWriter(KeyWriter):
@@ -85,7 +85,7 @@ class SqlKeyWriter(KeyWriter):
 
     async def _apply(self, change: KeyTransaction, transaction: Transaction, *, revokes_access: bool) -> None:
         for key in change.keys:
-            await _check_fence(key, transaction)
+            await _require_writable_domain_keys(key, transaction)
         content = CHANGE_CODEC.encode(KeyChangesEvent(change))
         recording = await self._recorder.build_statements(content, transaction, revokes_access=revokes_access)
         await write_change(change, self._max_keys, recording, transaction)
@@ -103,7 +103,7 @@ class SqlKeyWriter(KeyWriter):
             await self._database.write(work, new_key_owner)
 
 
-class SqlDomainKeyFence(DomainKeyFence):
+class SqlDomainKeyFence(DomainKeyWriteFence):
     """Records in the database which domain keys may still be used to encrypt new key records."""
 
     def __init__(self, database: Database) -> None:
@@ -123,7 +123,7 @@ class SqlDomainKeyFence(DomainKeyFence):
         """
         with durable(DurableStep.FENCE):
             await self._database.write(
-                lambda transaction: transaction.execute(SET_DOMAIN_KEY_WRITE_FENCE_SQL, (domain_key,))
+                lambda transaction: transaction.execute(BLOCK_DOMAIN_KEY_WRITES_SQL, (domain_key,))
             )
 
 
@@ -149,18 +149,18 @@ async def write_change(
 
 async def remove_key(key_id: KeyId, head_hash: bytes, transaction: Transaction) -> None:
     """Delete all rows of a key; raises ConflictError unless its metadata record has this hash."""
-    if not await transaction.fetch_locked(SELECT_KEY_WITH_HEAD_HASH, (key_id, head_hash)):
+    if not await transaction.fetch_locked(SELECT_KEY_WITH_METADATA_HASH, (key_id, head_hash)):
         raise ConflictError("the key has changed since it was read")
     for table in PER_KEY_TABLES:
         await transaction.execute(f"DELETE FROM {table} WHERE key_id = ?", (key_id,))  # noqa: S608 - a name of ours
 
 
-async def _check_fence(key: KeyChange, transaction: Transaction) -> None:
+async def _require_writable_domain_keys(key: KeyChange, transaction: Transaction) -> None:
     for domain_key in {key.head_domain_key, *(token.domain_key for token in key.tokens)}:
-        await require_writable(domain_key, transaction)
+        await require_writable_domain_key(domain_key, transaction)
 
 
-async def require_writable(domain_key: DomainKeyId, transaction: Transaction) -> None:
+async def require_writable_domain_key(domain_key: DomainKeyId, transaction: Transaction) -> None:
     """Raise FencedError unless new key records may be encrypted under the domain key.
 
     The domain key's row stays locked until the transaction ends, so that a rotation cannot block writes in between.
@@ -180,7 +180,7 @@ async def _put_key(key: KeyChange, max_keys: int, recording: list[Statement], tr
         if is_new
         else (UPDATE_KEY_METADATA_SQL, (*state, key.key_id, *owner, key.replaces)),
         *[(UPSERT_KEY_TOKEN, (key.key_id, token.version, token.domain_key, token.token)) for token in key.tokens],
-        *[(SET_ATTACHMENT_SQL, (key.key_id, kind, content)) for kind, content in key.attachments.items()],
+        *[(UPSERT_KEY_ATTACHMENT, (key.key_id, kind, content)) for kind, content in key.attachments.items()],
     ]
     if is_new or key.revives:
         statements.append((INCREMENT_KEY_COUNT_SQL, (*owner, max_keys)))
@@ -188,7 +188,7 @@ async def _put_key(key: KeyChange, max_keys: int, recording: list[Statement], tr
         counts = await transaction.execute_all([*statements, *recording])
     except ConstraintViolation:  # the key was removed, so its tokens belong to nothing
         raise ConflictError("the key has changed since it was read") from None
-    require_recorded(counts[len(statements) :])
+    require_change_recorded(counts[len(statements) :])
     if is_new and not counts[0]:
         raise DuplicateError("a key with this ID already exists")
     if not counts[0]:

@@ -27,7 +27,7 @@ TAKE_OVER_LEASE_SQL: Final = """
 UPDATE leases SET epoch = epoch + 1, holder = ?, renewals = 0 WHERE name = ? AND epoch = ? AND renewals = ?
 """
 RENEW_LEASE_SQL: Final = "UPDATE leases SET renewals = renewals + 1 WHERE name = ? AND epoch = ?"
-SELECT_EPOCH: Final = "SELECT epoch FROM leases WHERE name = ?"
+SELECT_LEASE_EPOCH: Final = "SELECT epoch FROM leases WHERE name = ?"
 
 
 class LeaseGuardedDatabase(database.Database):
@@ -53,7 +53,7 @@ class LeaseGuardedDatabase(database.Database):
         seen, since = (-1, 0), 0.0
         while True:
             try:
-                epoch, holder, renewals = await self._read()
+                epoch, holder, renewals = await self._read_lease()
                 if (epoch, renewals) != seen:
                     seen, since = (epoch, renewals), loop.time()
                 is_free = holder in {"", self._holder} or not self._is_contended
@@ -97,12 +97,12 @@ class LeaseGuardedDatabase(database.Database):
         await self._shared.close()
 
     async def _write(self, work: database.TransactionWork[T], transaction: database.Transaction) -> T:
-        rows = await transaction.fetch_locked(SELECT_EPOCH, (self._name,))
+        rows = await transaction.fetch_locked(SELECT_LEASE_EPOCH, (self._name,))
         if not rows or rows[0][0] != self._epoch:
             raise LeaseLost("another process has taken over the lease")
         return await work(transaction)
 
-    async def _read(self) -> tuple[int, str, int]:
+    async def _read_lease(self) -> tuple[int, str, int]:
         rows = await self._shared.fetch(SELECT_LEASE, (self._name,))
         if not rows:
             await self._execute(CREATE_LEASE_SQL, self._name)
@@ -123,7 +123,7 @@ class LeaseGuardedDatabase(database.Database):
         """
         if self._is_contended:
             return bool(await self._execute(RENEW_LEASE_SQL, self._name, self._epoch))
-        return (await self._read())[0] == self._epoch
+        return (await self._read_lease())[0] == self._epoch
 
     async def _execute(self, statement: str, *values: database.Value) -> int:
         return await self._shared.write(lambda transaction: transaction.execute(statement, values))

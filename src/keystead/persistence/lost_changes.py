@@ -20,10 +20,10 @@ from keystead.core.journal import (
 from keystead.errors import ConflictError, DuplicateError, FormatError
 from keystead.identifiers import KeyId
 from keystead.persistence.database import Database, Queries, Transaction
-from keystead.persistence.journal import SqlJournal, contains, read_newest
+from keystead.persistence.journal import SqlJournal, contains_checkpoint, read_newest
 from keystead.persistence.journal_pending import INSERT_PENDING_CHANGE
 from keystead.persistence.journal_replay import replay_change
-from keystead.persistence.key_reader import ROLLBACK_MARKER_ATTACHMENT_KIND
+from keystead.persistence.key_reader import LOST_CHANGES_FLAG_ROW_KIND
 from keystead.primitives.digest import sha256
 
 _MAX_BATCH_CHANGES: Final = 100
@@ -32,7 +32,7 @@ INSERT INTO lost_changes (digest, position, ordinal, created, reporter, recovere
 ON CONFLICT (digest) DO NOTHING
 """
 _SELECT_IS_RECOVERED: Final = "SELECT 1 FROM lost_changes WHERE digest = ? AND recovered = 1"
-_SELECT_SUMMARY: Final = """
+_SELECT_LOST_CHANGES_SUMMARY: Final = """
 SELECT reporter, count(*), min(created), max(created), min(length(content)) FROM lost_changes WHERE recovered = 0
 GROUP BY reporter ORDER BY reporter
 """
@@ -51,11 +51,11 @@ _DELETE_LOST_CHANGE: Final = "DELETE FROM lost_changes WHERE digest = ?"
 _DELETE_RECOVERED_CHANGES: Final = """
 DELETE FROM lost_changes WHERE digest IN (SELECT digest FROM lost_changes WHERE recovered = 1 LIMIT 10000)
 """
-_INSERT_ROLLBACK_MARKER_SQL: Final = """
+_INSERT_LOST_CHANGES_FLAG_SQL: Final = """
 INSERT INTO key_attachments (key_id, kind, content) SELECT key_id, CAST(? AS TEXT), CAST(? AS BLOB) FROM keys
 WHERE key_id = ? ON CONFLICT (key_id, kind) DO NOTHING
 """
-_DELETE_ROLLBACK_MARKER_SQL: Final = "DELETE FROM key_attachments WHERE kind = ? AND key_id = ?"
+_DELETE_LOST_CHANGES_FLAG_SQL: Final = "DELETE FROM key_attachments WHERE kind = ? AND key_id = ?"
 
 
 class ExternalJournalCopy(Protocol):
@@ -65,7 +65,7 @@ class ExternalJournalCopy(Protocol):
         """Yield the journal entries from the newest to the oldest. May be called again, and need not be exhausted."""
 
 
-class JournalRelation(Enum):
+class JournalComparisonOutcome(Enum):
     """How the database relates to a copy of its journal."""
 
     INTACT = auto()
@@ -79,7 +79,7 @@ class JournalRelation(Enum):
 class JournalComparison(NamedTuple):
     """The result of checking a copy of the journal."""
 
-    verdict: JournalRelation
+    verdict: JournalComparisonOutcome
     common_position: int = 0
     """The newest position at which both have the same entry; 0 if there is none."""
 
@@ -119,32 +119,33 @@ async def compare_with_journal_copy(
     newest, oldest_position = await stored.read_newest(), await stored.read_oldest_position()
     entries = evidence.read_newest_first()
     latest = await anext(entries, None)
-    if latest is None or await contains(database, latest.checkpoint):
-        return JournalComparison(JournalRelation.INTACT, 0 if latest is None else latest.position)
+    if latest is None or await contains_checkpoint(database, latest.checkpoint):
+        return JournalComparison(JournalComparisonOutcome.INTACT, 0 if latest is None else latest.position)
     if newest is not None and latest.epoch < newest.epoch and not any_epoch:
-        return JournalComparison(JournalRelation.SUPERSEDED)
+        return JournalComparison(JournalComparisonOutcome.SUPERSEDED)
     if latest.position < oldest_position:
-        return JournalComparison(JournalRelation.INTACT)
-    earliest = await _find_earliest_missing(database, latest, entries, oldest_position)
+        return JournalComparison(JournalComparisonOutcome.INTACT)
+    earliest = await _find_earliest_missing_entry(database, latest, entries, oldest_position)
 
     parent = Checkpoint(earliest.epoch, earliest.position - 1, earliest.previous)
-    has_parent = await contains(database, parent)
+    has_parent = await contains_checkpoint(database, parent)
     # A lost journal entry does not always mean lost changes: they may be back in the pending table, or in another
     # entry.
     present = {sha256(content) async for content in stored.read_changes_after(parent.position)}
     report = partial(_store_lost_change_batch, latest.checkpoint, newest, reporter)
     is_rolled_back = False
-    async for batch in _list_missing(evidence, parent.position, present):
+    async for batch in _list_missing_changes(evidence, parent.position, present):
         is_rolled_back |= await database.write(partial(report, batch))
     if not has_parent and parent.position >= max(oldest_position, 1):
         unknown = LostChange(parent.position, 0, parent.hash, earliest.time, b"")
         is_rolled_back |= await database.write(partial(report, [unknown]))
     return JournalComparison(
-        JournalRelation.ROLLED_BACK if is_rolled_back else JournalRelation.INTACT, parent.position if has_parent else 0
+        JournalComparisonOutcome.ROLLED_BACK if is_rolled_back else JournalComparisonOutcome.INTACT,
+        parent.position if has_parent else 0,
     )
 
 
-async def _find_earliest_missing(
+async def _find_earliest_missing_entry(
     database: Queries, missing: JournalEntry, older: AsyncIterator[JournalEntry], oldest_position: int
 ) -> JournalEntry:
     """Return the oldest entry in a run of journal entries that the database lacks.
@@ -152,13 +153,13 @@ async def _find_earliest_missing(
     The search goes backward, and stops at an entry that the database has, or at the range that it has pruned.
     """
     async for entry in older:
-        if entry.position < oldest_position or await contains(database, entry.checkpoint):
+        if entry.position < oldest_position or await contains_checkpoint(database, entry.checkpoint):
             break
         missing = entry
     return missing
 
 
-async def _list_missing(
+async def _list_missing_changes(
     evidence: ExternalJournalCopy, after: int, present: set[bytes]
 ) -> AsyncIterator[list[LostChange]]:
     """Yield batches of the changes that the database has lost, newest first.
@@ -187,19 +188,19 @@ async def _store_lost_change_batch(
     # The comparison may have read a standby or a former primary, or an operator may have accepted the loss since.
     newest = await read_newest(transaction)
     has_same_epoch = (0 if newest is None else newest.epoch) == (0 if compared is None else compared.epoch)
-    if not has_same_epoch or await contains(transaction, missing):
+    if not has_same_epoch or await contains_checkpoint(transaction, missing):
         raise ConflictError("the database's journal changed after it was compared with the copy")
     outstanding = [lost for lost in batch if not await transaction.fetch(_SELECT_IS_RECOVERED, (lost.digest,))]
     for lost in outstanding:
         values = (lost.digest, lost.position, lost.ordinal, lost.time, reporter, lost.content)
         await transaction.execute(_INSERT_LOST_CHANGE, values)
-        await _mark_keys_rolled_back(find_affected_keys(lost.content), transaction)
+        await _flag_keys_with_lost_changes(find_affected_keys(lost.content), transaction)
     return bool(outstanding)
 
 
 async def summarize_losses(database: Queries) -> LossSummary | None:
     """Summarize the changes that the database has lost; None if there are none. Raises RepositoryUnavailable."""
-    rows = await database.fetch(_SELECT_SUMMARY)
+    rows = await database.fetch(_SELECT_LOST_CHANGES_SUMMARY)
     if not rows:
         return None
     reporters, counts, first_times, last_times, smallest_sizes = zip(*rows, strict=True)
@@ -239,7 +240,7 @@ async def recover_changes(database: Database, report_progress: Callable[[int], N
             keys = find_affected_keys(lost.content)
             complete = {key for key in keys if remaining[key] == 1}
             try:
-                await database.write(partial(_recover, lost, keys - complete, complete))
+                await database.write(partial(_recover_change, lost, keys - complete, complete))
             except (ConflictError, DuplicateError, FormatError):
                 continue
             remaining.subtract(keys)
@@ -248,7 +249,7 @@ async def recover_changes(database: Database, report_progress: Callable[[int], N
     return recovered
 
 
-async def _recover(
+async def _recover_change(
     lost: LostChange, incomplete: Iterable[KeyId], complete: Iterable[KeyId], transaction: Transaction
 ) -> None:
     # The row is kept, so that a host that reports the same change later does not block writes again.
@@ -257,8 +258,8 @@ async def _recover(
     await replay_change(lost.content, transaction)
     await transaction.execute(INSERT_PENDING_CHANGE, (lost.content,))
     # A key that was just put back must not be usable before its later changes, such as a revocation, are back too.
-    await _mark_keys_rolled_back(incomplete, transaction)
-    await _clear_rolled_back_marks(complete, transaction)
+    await _flag_keys_with_lost_changes(incomplete, transaction)
+    await _clear_lost_changes_flags(complete, transaction)
 
 
 async def accept_losses(database: Database, now: int) -> int:
@@ -269,23 +270,23 @@ async def accept_losses(database: Database, now: int) -> int:
     # The epoch comes first: otherwise hosts would report the same changes again.
     epoch = await SqlJournal(database).start_epoch(now)
     async for page in list_lost_changes(database):
-        await database.write(partial(_discard, page))
+        await database.write(partial(_discard_lost_changes, page))
     while await database.write(lambda transaction: transaction.execute(_DELETE_RECOVERED_CHANGES)):
         pass
     return epoch
 
 
-async def _discard(page: Sequence[LostChange], transaction: Transaction) -> None:
+async def _discard_lost_changes(page: Sequence[LostChange], transaction: Transaction) -> None:
     for lost in page:
-        await _clear_rolled_back_marks(find_affected_keys(lost.content), transaction)
+        await _clear_lost_changes_flags(find_affected_keys(lost.content), transaction)
         await transaction.execute(_DELETE_LOST_CHANGE, (lost.digest,))
 
 
-async def _mark_keys_rolled_back(keys: Iterable[KeyId], transaction: Transaction) -> None:
+async def _flag_keys_with_lost_changes(keys: Iterable[KeyId], transaction: Transaction) -> None:
     for key_id in sorted(keys):
-        await transaction.execute(_INSERT_ROLLBACK_MARKER_SQL, (ROLLBACK_MARKER_ATTACHMENT_KIND, b"", key_id))
+        await transaction.execute(_INSERT_LOST_CHANGES_FLAG_SQL, (LOST_CHANGES_FLAG_ROW_KIND, b"", key_id))
 
 
-async def _clear_rolled_back_marks(keys: Iterable[KeyId], transaction: Transaction) -> None:
+async def _clear_lost_changes_flags(keys: Iterable[KeyId], transaction: Transaction) -> None:
     for key_id in sorted(keys):
-        await transaction.execute(_DELETE_ROLLBACK_MARKER_SQL, (ROLLBACK_MARKER_ATTACHMENT_KIND, key_id))
+        await transaction.execute(_DELETE_LOST_CHANGES_FLAG_SQL, (LOST_CHANGES_FLAG_ROW_KIND, key_id))

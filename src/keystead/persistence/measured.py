@@ -27,7 +27,7 @@ class MeasuredDatabase(database.Database):
     def collect_samples(self) -> Iterator[Sample]:
         """Return the metric samples for all database calls."""
         for call, durations in self._durations.items():
-            yield from durations.collect_samples(metrics.DATABASE_DURATION, self._region, call)
+            yield from durations.collect_samples(metrics.DATABASE_CALL_DURATION_METRIC, self._region, call)
             yield metrics.DATABASE_FAILURES.sample(self._failures[call], self._region, call)
 
     async def fetch(self, statement: str, values: Sequence[database.Value] = ()) -> database.Rows:

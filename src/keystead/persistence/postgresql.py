@@ -38,7 +38,7 @@ RETRY_TIMEOUT_SECONDS: Final = 5.0
 """How long transient failures are retried, for example while a standby takes over."""
 STATEMENT_TIMEOUT_SECONDS: Final = 3.0
 """Also the timeout for connecting. A host that has vanished sends no error."""
-CONNECT_STAGGER_SECONDS: Final = 0.5
+NEXT_SERVER_CONNECT_DELAY_SECONDS: Final = 0.5
 """Time to wait for a connection to one server before also trying the next."""
 SCAN_TIMEOUT_SECONDS: Final = 60.0
 """Timeout for slow queries, such as one that skips millions of rows that a rotation has just rewrapped."""
@@ -70,10 +70,10 @@ class PostgresqlDatabase(database.Database):
         self._pool: Any = None
         self._servers: _PrimaryConnector | None = None
         self._grouped = WriteGrouper(self._write)
-        self._writers: asyncio.LifoQueue[_Writer] = asyncio.LifoQueue()
+        self._writers: asyncio.LifoQueue[_NumberedTransactionRunner] = asyncio.LifoQueue()
         randomness = SystemRandomness()
         for _ in range(MAX_WRITE_CONNECTIONS):
-            self._writers.put_nowait(_Writer(randomness.token(16)))
+            self._writers.put_nowait(_NumberedTransactionRunner(randomness.token(16)))
 
     async def fetch(self, statement: str, values: Sequence[database.Value] = ()) -> database.Rows:
         """Return the rows of a query, which reads one snapshot."""
@@ -108,7 +108,7 @@ class PostgresqlDatabase(database.Database):
 
     async def close(self) -> None:
         """Finish the submitted work, and close all connections."""
-        await self._grouped.finish()
+        await self._grouped.wait_for_pending_writes()
         writers = [await self._writers.get() for _ in range(MAX_WRITE_CONNECTIONS)]
         for writer in writers:
             self._writers.put_nowait(writer)
@@ -220,7 +220,7 @@ yet.
 """
 
 
-class _Writer:
+class _NumberedTransactionRunner:
     """Runs transactions one at a time, and stores a sequence number in the database with each.
 
     If a connection breaks between COMMIT and its response, the stored number shows whether the transaction is durable.
@@ -392,7 +392,9 @@ def list_server_urls(url: str) -> list[str]:
     user, at, hosts = parts.netloc.rpartition("@")
     parameters = parse_qs(parts.query)
     if file := parameters.pop("servers", None):
-        if active := service_users.find_active_user(Path(file[-1]), Path(parameters.get("sslcert", [""])[-1])):
+        if active := service_users.find_service_database_user(
+            Path(file[-1]), Path(parameters.get("sslcert", [""])[-1])
+        ):
             user, credentials = active
             parameters |= {"sslcert": [str(credentials)], "sslkey": [str(credentials)]}
         parts = parts._replace(query=urlencode(parameters, doseq=True))
@@ -458,7 +460,7 @@ class _PrimaryConnector:
                 if untried:
                     tried, arguments = untried.pop(0)
                     connecting[asyncio.create_task(_open_session(**arguments, **settings))] = tried
-                wait = CONNECT_STAGGER_SECONDS if untried else None
+                wait = NEXT_SERVER_CONNECT_DELAY_SECONDS if untried else None
                 done, _ = await asyncio.wait(connecting, timeout=wait, return_when=asyncio.FIRST_COMPLETED)
                 if not done:
                     continue
@@ -583,7 +585,7 @@ async def require_known_revision(url: str) -> None:
         await connection.close()
     if not installed:
         raise RepositoryUnavailable("the database has no schema yet")
-    schema.require_known(installed, schema.load_revisions(_ENGINE_NAME))
+    schema.require_supported_revision(installed, schema.load_revisions(_ENGINE_NAME))
 
 
 _SELECT_DURABILITY_SETTINGS: Final = """

@@ -8,14 +8,14 @@ from typing import Any, Final
 
 from keystead.core.domain_key_rotation import repository
 from keystead.core.failpoints import DurableStep, durable
-from keystead.core.journal import encode_rewraps
+from keystead.core.journal import encode_rewrapped_key_changes
 from keystead.core.keys.record import KeyChange
 from keystead.core.protocols.module_session.rewrapping import WrappedKeyRecord
 from keystead.errors import ConflictError
 from keystead.identifiers import DomainKeyId, KeyId
 from keystead.persistence.database import Database, Rows, Transaction, Value
 from keystead.persistence.journal_pending import ChangeRecorder
-from keystead.persistence.key_writer import require_writable
+from keystead.persistence.key_writer import require_writable_domain_key
 from keystead.primitives.digest import sha256
 
 _IS_KEY_SKIPPED_BY_REWRAP_SQL: Final = """
@@ -23,18 +23,18 @@ SELECT 1 FROM keys_left_behind JOIN keys ON keys.key_id = keys_left_behind.key_i
 WHERE keys_left_behind.domain_key = key_tokens.domain_key AND keys_left_behind.key_id = key_tokens.key_id
 AND keys.head_hash = keys_left_behind.head_hash
 """
-SELECT_IDS_BY_METADATA_DOMAIN_KEY: Final = (
+SELECT_KEYS_WITH_METADATA_TO_REWRAP: Final = (
     "SELECT key_id FROM keys WHERE head_domain_key = ? AND key_id > ? ORDER BY key_id LIMIT ?"
 )
-SELECT_IDS_BY_TOKEN_DOMAIN_KEY: Final = f"""
+SELECT_KEYS_WITH_MATERIAL_TO_REWRAP: Final = f"""
 SELECT DISTINCT key_id FROM key_tokens
 WHERE domain_key = ? AND key_id > ? AND ({_IS_KEY_SKIPPED_BY_REWRAP_SQL}) IS NULL ORDER BY key_id LIMIT ?
 """  # noqa: S608 - a constant of ours
 """Avoids NOT EXISTS, which PostgreSQL would turn into a join that reads all of ``keys_left_behind`` for each page."""
 SELECT_KEY_IDS: Final = f"""
 SELECT key_id FROM (
-    SELECT * FROM ({SELECT_IDS_BY_METADATA_DOMAIN_KEY}) AS by_head
-    UNION SELECT * FROM ({SELECT_IDS_BY_TOKEN_DOMAIN_KEY}) AS by_token
+    SELECT * FROM ({SELECT_KEYS_WITH_METADATA_TO_REWRAP}) AS by_head
+    UNION SELECT * FROM ({SELECT_KEYS_WITH_MATERIAL_TO_REWRAP}) AS by_token
 ) AS both_lists ORDER BY key_id LIMIT ?
 """  # noqa: S608 - constants of ours
 SELECT_KEYS_PAGE: Final = f"""
@@ -43,7 +43,7 @@ SELECT keys.key_id, keys.head, key_tokens.version, key_tokens.token
 FROM listed JOIN keys ON keys.key_id = listed.key_id LEFT JOIN key_tokens ON key_tokens.key_id = listed.key_id
 ORDER BY keys.key_id, key_tokens.version
 """  # noqa: S608 - constants of ours
-COUNT_REMAINING_KEYS_SQL: Final = f"SELECT count(*), max(key_id) FROM ({SELECT_KEY_IDS}) AS listed"  # noqa: S608 - a constant of ours
+COUNT_KEYS_TO_REWRAP_SQL: Final = f"SELECT count(*), max(key_id) FROM ({SELECT_KEY_IDS}) AS listed"  # noqa: S608 - a constant of ours
 COUNT_KEYS_SKIPPED_BY_REWRAP_SQL: Final = """
 SELECT count(*), max(key_id) FROM (
     SELECT key_id FROM keys_left_behind WHERE domain_key = ? AND key_id > ?
@@ -53,11 +53,11 @@ SELECT count(*), max(key_id) FROM (
 """
 KEYS_PER_COUNT_QUERY: Final = 20_000
 """Number of keys that one statement counts. PostgreSQL cancels statements that take too long."""
-SELECT_METADATA_DOMAIN_KEYS: Final = """
+SELECT_DOMAIN_KEYS_USED_BY_METADATA: Final = """
 SELECT id FROM domain_keys WHERE EXISTS (SELECT 1 FROM keys WHERE keys.head_domain_key = domain_keys.id)
 """
 """Selects the domain keys under which at least one metadata record is encrypted."""
-SELECT_TOKEN_DOMAIN_KEYS: Final = f"""
+SELECT_DOMAIN_KEYS_USED_BY_KEY_MATERIAL: Final = f"""
 SELECT id FROM domain_keys WHERE EXISTS (
     SELECT 1 FROM key_tokens WHERE key_tokens.domain_key = domain_keys.id
     AND NOT EXISTS ({_IS_KEY_SKIPPED_BY_REWRAP_SQL})
@@ -71,13 +71,13 @@ FROM key_tokens JOIN keys ON keys.key_id = key_tokens.key_id
 WHERE keys.key_id = ? AND keys.head_hash = ? AND key_tokens.domain_key <> keys.head_domain_key
 ON CONFLICT (domain_key, key_id) DO UPDATE SET head_hash = excluded.head_hash
 """
-KEYS_PER_STATEMENT: Final = 128
+KEYS_PER_SQL_STATEMENT: Final = 128
 """Keys are batched because each statement releases the GIL and then has to win it back from the event loop."""
 UPDATE_REWRAP_PROGRESS: Final = "UPDATE rotations SET resealed = resealed + ?, last_reseal = ? WHERE number = ?"
 
 
 @cache
-def build_metadata_update(keys: int) -> str:
+def build_metadata_update_sql(keys: int) -> str:
     """Return the SQL statement that replaces the metadata records of a batch of keys.
 
     ``keys`` is the batch size. A record is replaced only if it is unchanged since it was read.
@@ -103,7 +103,7 @@ JOIN keys ON keys.key_id = new.column1 AND keys.head_hash = new.column2
 
 
 @cache
-def build_token_update(tokens: int) -> str:
+def build_key_token_update_sql(tokens: int) -> str:
     """Return the SQL statement that replaces a batch of key tokens (encrypted key material).
 
     ``tokens`` is the batch size. A token is replaced only if it is unchanged since it was read.
@@ -131,13 +131,13 @@ class SqlRemainingKeysReader(repository.RemainingKeysReader):
         self, domain_key: DomainKeyId, after: KeyId, limit: int
     ) -> list[repository.KeyToRewrap]:
         """Return a page of the keys sealed under a domain key, ordered by id, from a single snapshot."""
-        rows = await self._database.scan(SELECT_KEYS_PAGE, _build_listing_values(domain_key, after, limit))
+        rows = await self._database.scan(SELECT_KEYS_PAGE, _build_key_page_parameters(domain_key, after, limit))
         return [_build_key_to_rewrap(KeyId(key_id), list(group)) for key_id, group in groupby(rows, key=itemgetter(0))]
 
     async def count_keys_under_domain_key(self, domain_key: DomainKeyId) -> repository.RemainingKeyCounts:
         """Count the keys under a domain key. Other processes may change keys during the count."""
         live = await self._count_in_batches(
-            COUNT_REMAINING_KEYS_SQL, lambda after: _build_listing_values(domain_key, after, KEYS_PER_COUNT_QUERY)
+            COUNT_KEYS_TO_REWRAP_SQL, lambda after: _build_key_page_parameters(domain_key, after, KEYS_PER_COUNT_QUERY)
         )
         left_behind = await self._count_in_batches(
             COUNT_KEYS_SKIPPED_BY_REWRAP_SQL, lambda after: (domain_key, after, KEYS_PER_COUNT_QUERY)
@@ -153,9 +153,9 @@ class SqlRemainingKeysReader(repository.RemainingKeysReader):
         return total
 
 
-async def list_metadata_domain_keys(database: Database) -> list[bytes]:
+async def list_domain_keys_used_by_metadata(database: Database) -> list[bytes]:
     """Return the domain keys under which at least one metadata record is encrypted."""
-    return [bytes(domain_key) for (domain_key,) in await database.fetch(SELECT_METADATA_DOMAIN_KEYS, ())]
+    return [bytes(domain_key) for (domain_key,) in await database.fetch(SELECT_DOMAIN_KEYS_USED_BY_METADATA, ())]
 
 
 class SqlRewrapWriter(repository.RewrapWriter):
@@ -173,7 +173,7 @@ class SqlRewrapWriter(repository.RewrapWriter):
             return await self._database.write(partial(_rewrap, rotation, moved, now, self._recorder))
 
 
-def _build_listing_values(domain_key: DomainKeyId, after: KeyId, limit: int) -> tuple[Value, ...]:
+def _build_key_page_parameters(domain_key: DomainKeyId, after: KeyId, limit: int) -> tuple[Value, ...]:
     """Return the parameters of ``SELECT_KEY_IDS``."""
     return (domain_key, after, limit, domain_key, after, limit, limit)
 
@@ -194,11 +194,13 @@ async def _rewrap(
     changed = [(rewrapped, rewrapped.change) for rewrapped in moved if rewrapped.change is not None]
     named = {change.head_domain_key for _, change in changed}
     for domain_key in named.union(*({token.domain_key for token in change.tokens} for _, change in changed)):
-        await require_writable(domain_key, transaction)
+        await require_writable_domain_key(domain_key, transaction)
     replaced: set[KeyId] = set()
-    for begin in range(0, len(changed), KEYS_PER_STATEMENT):
-        replaced |= await _replace_batch(changed[begin : begin + KEYS_PER_STATEMENT], transaction)
-    for content in encode_rewraps([change for outcome, change in changed if outcome.listed.key_id in replaced]):
+    for begin in range(0, len(changed), KEYS_PER_SQL_STATEMENT):
+        replaced |= await _replace_batch(changed[begin : begin + KEYS_PER_SQL_STATEMENT], transaction)
+    for content in encode_rewrapped_key_changes(
+        [change for outcome, change in changed if outcome.listed.key_id in replaced]
+    ):
         await recorder.record(content, transaction)
     for rewrapped in moved:
         if rewrapped.left_behind:
@@ -221,7 +223,7 @@ async def _replace_batch(
         owner = (outcome.listed.key_id, change.account, change.region)
         heads += (change.head, sha256(change.head), change.head_domain_key, *owner, change.replaces)
     replaced = {outcome.listed.key_id for outcome, _ in changed}
-    if await transaction.execute(build_metadata_update(len(changed)), heads) != len(changed):
+    if await transaction.execute(build_metadata_update_sql(len(changed)), heads) != len(changed):
         replaced = await _find_replaced_keys(changed, transaction)
     tokens: list[Any] = []
     for outcome, change in changed:
@@ -231,7 +233,7 @@ async def _replace_batch(
                 expected = (outcome.listed.key_id, token.version, before.get(token.version))
                 tokens += (token.domain_key, token.token, *expected)
     count = len(tokens) // 5
-    if count and await transaction.execute(build_token_update(count), tokens) != count:
+    if count and await transaction.execute(build_key_token_update_sql(count), tokens) != count:
         raise ConflictError("a key token has changed since it was read")
     return replaced
 

@@ -27,13 +27,13 @@ UPDATE_ROTATION: Final = """
 UPDATE rotations SET stage = ?, paused = ?, pace = ?, orders = ?, waived = ?, retired = ?, is_open = ?,
     revision = revision + 1 WHERE number = ? AND revision = ?
 """
-UPSERT_USAGE: Final = """
+UPSERT_DOMAIN_KEY_USAGE: Final = """
 INSERT INTO domain_key_usage (domain_key, module, incarnation, operations, refusals) VALUES (?, ?, ?, ?, ?)
 ON CONFLICT (domain_key, module, incarnation)
 DO UPDATE SET operations = excluded.operations, refusals = excluded.refusals
 WHERE excluded.operations >= domain_key_usage.operations AND excluded.refusals >= domain_key_usage.refusals
 """
-SELECT_TOTAL_USAGE: Final = """
+SELECT_TOTAL_DOMAIN_KEY_USAGE: Final = """
 SELECT domain_key, CAST(sum(operations) AS BIGINT), CAST(sum(refusals) AS BIGINT)
 FROM domain_key_usage GROUP BY domain_key
 """
@@ -70,7 +70,7 @@ class SqlRotationRepository(RotationRepository):
 
     async def get_usage(self) -> Mapping[DomainKeyId, TotalDomainKeyUsage]:
         """Return the usage counts of each domain key, summed over all modules."""
-        rows = await self._database.scan(SELECT_TOTAL_USAGE)
+        rows = await self._database.scan(SELECT_TOTAL_DOMAIN_KEY_USAGE)
         return {DomainKeyId(key): TotalDomainKeyUsage(operations, refusals) for key, operations, refusals in rows}
 
     async def get_domain_key_added_time(self, domain_key: DomainKeyId) -> int:
@@ -177,10 +177,10 @@ async def _store_usage(
 ) -> None:
     for usage in usages:
         await transaction.execute(
-            UPSERT_USAGE, (usage.domain_key, module, incarnation, usage.operations, usage.refusals)
+            UPSERT_DOMAIN_KEY_USAGE, (usage.domain_key, module, incarnation, usage.operations, usage.refusals)
         )
 
 
 def _encode_is_open_column(rotation: Rotation) -> int | None:
     """Return 1 for an unfinished rotation, otherwise None. The column is unique, so only one can be unfinished."""
-    return 1 if rotation.is_open else None
+    return 1 if rotation.is_unfinished else None

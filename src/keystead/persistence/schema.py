@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from keystead.core.failpoints import DurableStep, durable
-from keystead.core.format_level import get_first_revision, get_last_revision, get_revision_level
+from keystead.core.format_level import get_first_revision, get_last_revision, get_level_of_schema_revision
 from keystead.errors import OperatorError
 from keystead.persistence.database import Database, Transaction
 
@@ -41,7 +41,7 @@ def load_revisions(engine: str) -> list[SchemaMigration]:
     return [SchemaMigration(script.name.removesuffix(".sql"), script.read_text()) for script in scripts]
 
 
-def require_known(installed: Sequence[str], known: Sequence[SchemaMigration]) -> None:
+def require_supported_revision(installed: Sequence[str], known: Sequence[SchemaMigration]) -> None:
     """Raise OperatorError if the database schema is too new for this version of Keystead.
 
     ``installed`` is the result of ``SELECT_INSTALLED_REVISIONS``; it is empty if there is no schema.
@@ -58,7 +58,7 @@ def list_upgrade_scripts(installed: Sequence[str], known: Sequence[SchemaMigrati
 
     Raises OperatorError if the schema is too new for this version of Keystead.
     """
-    require_known(installed, known)
+    require_supported_revision(installed, known)
     scripts = [revision.script for revision in known if not installed or revision.id > installed[-1]]
     if installed and scripts:
         scripts.append(_RECORD_REVISION_RANGE_SQL.format(installed[0], known[-1].id))
@@ -81,13 +81,13 @@ class SqlFormatLevelRepository:
 
     async def read_level(self) -> int:
         """Return the current format level; raises RepositoryUnavailable."""
-        return get_revision_level((await self._database.fetch(SELECT_INSTALLED_REVISIONS))[0][0])
+        return get_level_of_schema_revision((await self._database.fetch(SELECT_INSTALLED_REVISIONS))[0][0])
 
     async def raise_level(self, level: int) -> None:
         """Durably raise the format level. A lower level is ignored. Raises RepositoryUnavailable."""
 
         async def finish(transaction: Transaction) -> None:
-            if get_revision_level((await transaction.fetch(SELECT_INSTALLED_REVISIONS))[0][0]) >= level:
+            if get_level_of_schema_revision((await transaction.fetch(SELECT_INSTALLED_REVISIONS))[0][0]) >= level:
                 return
             await transaction.execute(_DELETE_OLDER_REVISIONS, (get_first_revision(level),))
             oldest = (await transaction.fetch(SELECT_INSTALLED_REVISIONS))[0][0]

@@ -106,7 +106,7 @@ class SealedFile:
         """The encrypted bytes of the file; None if it does not exist yet."""
         return self._disk.read(format_sealed_file_name(self._name))
 
-    def is_keyed(self, sealed: bytes | None) -> bool:
+    def uses_key_id_format(self, sealed: bytes | None) -> bool:
         """Whether the file has a key ID in its header (format 3), or will have one when it is created."""
         return self._keyed if sealed is None else sealed[:1] == _KEY_ID_FILE_FORMAT_BYTE
 
@@ -133,12 +133,15 @@ class SealedFile:
 
     def save(self, content: bytes) -> None:
         """Encrypt and durably store new content. If the file has a generation number, it is incremented."""
-        self.save_sealed(self.seal_next(content))
+        self.save_sealed(self.seal_next_generation(content))
 
-    def seal_next(self, content: bytes) -> bytes:
+    def seal_next_generation(self, content: bytes) -> bytes:
         """Encrypt content as the next generation of the file, without writing it."""
         before = self.sealed
-        return self.seal(content, self._next_generation(self.parse_generation(before), is_keyed=self.is_keyed(before)))
+        return self.seal(
+            content,
+            self._compute_next_generation(self.parse_generation(before), is_keyed=self.uses_key_id_format(before)),
+        )
 
     def is_sealed_under(self, key: Secret) -> bool:
         """Whether the file's header has the ID of this key."""
@@ -158,7 +161,7 @@ class SealedFile:
         ``destroy_old_key`` then.
         """
         before, key = self.sealed, key or Secret.random(KEY_BYTES, self._randomness)
-        generation = self._next_generation(max(self.parse_generation(before), after), is_keyed=True)
+        generation = self._compute_next_generation(max(self.parse_generation(before), after), is_keyed=True)
         self._disk.write(self._find_spare_key_file(), bytes(key.view))
         self.save_sealed(
             self._seal(content, key, _KEY_ID_FILE_FORMAT_BYTE + derive_key_id(key) + _encode_generation(generation))
@@ -169,7 +172,7 @@ class SealedFile:
         """Encrypt content as a sealed file with this generation number (0 for none), under the current or a new key."""
         before = self.sealed
         key = new_key or self.get_key_for(before)
-        if new_key is not None or self.is_keyed(before):
+        if new_key is not None or self.uses_key_id_format(before):
             return self._seal(
                 content, key, _KEY_ID_FILE_FORMAT_BYTE + derive_key_id(key) + _encode_generation(generation)
             )
@@ -204,7 +207,7 @@ class SealedFile:
         if self._disk.read(spare) is not None:
             self._disk.remove(spare)
 
-    def _next_generation(self, present: int, *, is_keyed: bool) -> int:
+    def _compute_next_generation(self, present: int, *, is_keyed: bool) -> int:
         """Return the file's next generation number.
 
         A file that was created before format 3 stays at 0 until it is shared, so that it never counts as newer than
@@ -233,7 +236,9 @@ class SealedFile:
     def get_key_for(self, sealed: bytes | None) -> Secret:
         """Return the key of a sealed file; raises UnknownSealingKey, SealError, FormatError."""
         wanted_id = (
-            b"" if sealed is None or not self.is_keyed(sealed) else _extract_header(sealed)[1 : 1 + KEY_ID_BYTES]
+            b""
+            if sealed is None or not self.uses_key_id_format(sealed)
+            else _extract_header(sealed)[1 : 1 + KEY_ID_BYTES]
         )
         known = self._cached_key  # read once, because another thread may replace it
         if known is None or known[0] != wanted_id:
@@ -286,7 +291,7 @@ def unseal_file(sealed: bytes, key: Secret, label: Label) -> bytes:
     return unseal(key.view, label, nonce, ciphertext, header)
 
 
-class Header(NamedTuple):
+class SealedFileHeader(NamedTuple):
     """The unauthenticated header of a sealed file, which can be read without its key."""
 
     key_id: bytes
@@ -294,10 +299,10 @@ class Header(NamedTuple):
     generation: int
 
 
-def parse_header(sealed: bytes) -> Header:
+def parse_header(sealed: bytes) -> SealedFileHeader:
     """Return the header of a sealed file; raises FormatError."""
     fields = _extract_header(sealed)[1:]
-    return Header(fields[:-_GENERATION_BYTES], int.from_bytes(fields[-_GENERATION_BYTES:], "big"))
+    return SealedFileHeader(fields[:-_GENERATION_BYTES], int.from_bytes(fields[-_GENERATION_BYTES:], "big"))
 
 
 def _extract_header(sealed: bytes) -> bytes:

@@ -34,12 +34,12 @@ PRIVILEGES_BY_SERVICE: Final[Mapping[str, Mapping[str, str]]] = {
 DATABASE_SERVICES: Final = (DATABASE_OWNER_SERVICE, *PRIVILEGES_BY_SERVICE)
 REQUIRED_DATABASE_SERVICES: Final = frozenset(DATABASE_SERVICES) - {"kmip"}
 """Every host has database client certificates for these services. The KMIP service gets one when it is set up."""
-_STANDBY_READERS: Final = ("cryptography", "storage", "kmip")
+_SERVICES_THAT_READ_FROM_STANDBYS: Final = ("cryptography", "storage", "kmip")
 """These services compare the servers' WAL positions, which only members of ``pg_read_all_stats`` can see."""
 
 CREDENTIALS_DIRECTORY: Final = "users"
 """Next to the server list file. Holds each service's certificate and key, readable only by that service."""
-USERS_ACTIVE_MARKER_FILE: Final = "users-active"
+SERVICE_USERS_ACTIVE_MARKER_FILE: Final = "users-active"
 """Next to the server list file. The database agent creates it once all servers accept these certificates."""
 
 
@@ -58,14 +58,14 @@ def locate_certificate(public_directory: Path, service: str) -> Path:
     return public_directory / CREDENTIALS_DIRECTORY / f"{service}.crt"
 
 
-def find_active_user(servers_file: Path, shared_certificate: Path) -> tuple[str, Path] | None:
+def find_service_database_user(servers_file: Path, shared_certificate: Path) -> tuple[str, Path] | None:
     """Return the service's own database user and credentials file; None if per-service users are not active yet.
 
     Until they are, all services of a host share one certificate. The service's name is taken from the directory of that
     certificate's path in its database URL, so that switching to per-service users needs no configuration change.
     """
     service, public_directory = shared_certificate.parent.name, servers_file.parent
-    if service not in DATABASE_SERVICES or not (public_directory / USERS_ACTIVE_MARKER_FILE).exists():
+    if service not in DATABASE_SERVICES or not (public_directory / SERVICE_USERS_ACTIVE_MARKER_FILE).exists():
         return None
     return format_user_name(service), locate_credentials(public_directory, service)
 
@@ -78,7 +78,9 @@ def build_grant_script(tables: Collection[str]) -> str:
     ]
     owner = format_user_name(DATABASE_OWNER_SERVICE)
     statements += [f"GRANT {DATABASE_CLIENT_USER} TO {owner}", f"ALTER USER {owner} SET role = {DATABASE_CLIENT_USER}"]
-    statements += [f"GRANT pg_read_all_stats TO {format_user_name(service)}" for service in _STANDBY_READERS]
+    statements += [
+        f"GRANT pg_read_all_stats TO {format_user_name(service)}" for service in _SERVICES_THAT_READ_FROM_STANDBYS
+    ]
     # Privileges on other tables are not revoked, because a newer version of Keystead may have granted them.
     known_tables = sorted({table for rights in PRIVILEGES_BY_SERVICE.values() for table in rights if table in tables})
     for service, rights in PRIVILEGES_BY_SERVICE.items():

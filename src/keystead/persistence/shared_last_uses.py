@@ -13,7 +13,7 @@ _GENERATION_MODULUS: Final = 2**62
 """Generation numbers wrap around, so that even a tampered, very large one cannot overflow and block later writes."""
 
 
-async def read_last_uses(database: Database) -> tuple[int, bytes | None]:
+async def read_last_used_times(database: Database) -> tuple[int, bytes | None]:
     """Return the version number and content of the row in which hosts share when credentials were last used.
 
     Returns 0 and None if there is no such row. Raises RepositoryError.
@@ -22,7 +22,7 @@ async def read_last_uses(database: Database) -> tuple[int, bytes | None]:
     return (rows[0][0], rows[0][1]) if rows else (0, None)
 
 
-async def replace_last_uses(database: Database, generation: int, content: bytes) -> None:
+async def replace_last_used_times(database: Database, generation: int, content: bytes) -> None:
     """Replace the row of last-used times, unless its version number differs from ``generation``.
 
     Raises RepositoryError.

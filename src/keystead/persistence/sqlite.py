@@ -180,10 +180,10 @@ def _change_schema(path: Path, mode: str, scripts_after: Callable[[list[str]], l
 
 def require_known_revision(connection: Connection) -> None:
     """Raise OperatorError if a newer version of Keystead has upgraded the database."""
-    schema.require_known(_read_installed_revisions(connection), schema.load_revisions(_ENGINE_NAME))
+    schema.require_supported_revision(_read_installed_revisions(connection), schema.load_revisions(_ENGINE_NAME))
 
 
-def require_own_schema(connection: Connection) -> None:
+def require_unmodified_schema(connection: Connection) -> None:
     """Raise OperatorError unless the schema is exactly one that Keystead's migrations create.
 
     A database file from an untrusted source could have a view or constraint that runs forever, and nothing would

@@ -125,7 +125,7 @@ def to_general_name(host: str) -> GeneralName:
         return DNSName(host)
 
 
-def read_roots(pem: bytes) -> TrustRoots:
+def load_root_certificates(pem: bytes) -> TrustRoots:
     """Load PEM certificates as roots of trust; raises FormatError if there are none, or a key is not on P-384."""
     try:
         certificates = load_pem_x509_certificates(pem)

@@ -13,7 +13,7 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 from keystead.errors import FormatError
 
 _MIN_RSA_BITS: Final = 2_048
-_BACKDATING: Final = timedelta(hours=1)
+_CLOCK_SKEW_ALLOWANCE: Final = timedelta(hours=1)
 """A new certificate must also be valid on a host whose clock is behind."""
 
 
@@ -25,7 +25,12 @@ def create_client_certificate(common_name: str, now: int, days: int) -> tuple[by
     identifier = x509.SubjectKeyIdentifier.from_public_key(key.public_key())
     certificate = (
         x509.CertificateBuilder(
-            name, name, key.public_key(), x509.random_serial_number(), moment - _BACKDATING, moment + timedelta(days)
+            name,
+            name,
+            key.public_key(),
+            x509.random_serial_number(),
+            moment - _CLOCK_SKEW_ALLOWANCE,
+            moment + timedelta(days),
         )
         .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
         .add_extension(x509.ExtendedKeyUsage([ExtendedKeyUsageOID.CLIENT_AUTH]), critical=False)
@@ -61,7 +66,7 @@ def read_client_certificate(content: bytes) -> tuple[bytes, int]:
     return der, expires
 
 
-def is_named_like_issuer(first: bytes, second: bytes) -> bool:
+def has_subject_issuer_conflict(first: bytes, second: bytes) -> bool:
     """Return whether the subject name of one DER certificate equals the issuer name of the other, CA-issued one.
 
     OpenSSL finds a certificate's issuer by name. If both are trust anchors, it would take the first for the issuer of

@@ -68,7 +68,7 @@ class RecipientKey:
         The plaintext must have at least two bytes, because CPython shares shorter objects and they cannot be erased.
         """
         try:
-            return Secret.from_result(_suite.decrypt(sealed, self._private, info))
+            return Secret.from_library_bytes(_suite.decrypt(sealed, self._private, info))
         except (InvalidTag, ValueError):
             raise SealError(
                 "cannot decrypt the message: it was altered, or sealed to a different key or for a different purpose"

@@ -307,7 +307,7 @@ def encode_sshsig(public: OperatorPublicKey, namespace: str, wire: bytes) -> byt
     return head + b"".join(map(encode_ssh_string, (public.to_wire(), namespace.encode(), b"", _SHA512, wire)))
 
 
-def read_signer(namespace: str, signature: bytes) -> OperatorPublicKey:
+def read_signer_public_key(namespace: str, signature: bytes) -> OperatorPublicKey:
     """Return the public key that an SSHSIG signature names; raises FormatError. Does not verify the signature."""
     return OperatorPublicKey.from_wire(_parse_signature(namespace, signature).signer)
 

@@ -11,7 +11,7 @@ from keystead.errors import FormatError, SealError
 from keystead.primitives.customer_algorithms import get_oaep_padding
 
 _PEM_MARKER: Final = b"-----BEGIN "
-_LOCK_ALGORITHM: Final = "RSAES_OAEP_SHA_256"
+_SUSPENSION_WRAPPING_ALGORITHM: Final = "RSAES_OAEP_SHA_256"
 
 
 def convert_public_key_to_der(encoded: bytes) -> bytes:
@@ -26,7 +26,7 @@ def convert_public_key_to_der(encoded: bytes) -> bytes:
     return key.public_bytes(serialization.Encoding.DER, serialization.PublicFormat.SubjectPublicKeyInfo)
 
 
-def decrypt_lock(private_key: bytes, lock: bytes, read_passphrase: Callable[[], bytes]) -> bytes:
+def decrypt_suspension_key(private_key: bytes, lock: bytes, read_passphrase: Callable[[], bytes]) -> bytes:
     """Use the owner's RSA private key to decrypt ``lock``, the wrapped key that protects a suspended KMS key.
 
     The result decrypts the suspended key's material. Raises FormatError for an unusable private key, and SealError for
@@ -43,6 +43,6 @@ def decrypt_lock(private_key: bytes, lock: bytes, read_passphrase: Callable[[], 
     if not isinstance(key, rsa.RSAPrivateKey):
         raise FormatError("it is not an RSA key")
     try:
-        return key.decrypt(lock, get_oaep_padding(_LOCK_ALGORITHM))
+        return key.decrypt(lock, get_oaep_padding(_SUSPENSION_WRAPPING_ALGORITHM))
     except ValueError:
         raise SealError("the key was suspended with another key pair") from None

@@ -28,7 +28,7 @@ from keystead.primitives.public_keys import (
     ED25519_OID,
     PKCS1_OID_PREFIX,
     PKCS8_PREFIX_PATTERN,
-    has_algorithm,
+    has_algorithm_identifier,
     load_untrusted_public_key,
 )
 from keystead.primitives.secret import Buffer, RandomSource, Secret, move_to_buffer, wipe
@@ -129,7 +129,7 @@ def import_pkcs8(spec: str, encoded: Buffer) -> bytearray:
     """
     # Check the algorithm first. The library would also accept legacy formats of RSA and elliptic-curve keys, and a DSA
     # key would block the module for seconds.
-    if not has_algorithm(encoded, PKCS8_PREFIX_PATTERN, _get_algorithm_oids(spec)):
+    if not has_algorithm_identifier(encoded, PKCS8_PREFIX_PATTERN, _get_algorithm_oids(spec)):
         raise FormatError("not a private key of the expected key spec in PKCS #8 format")
     try:
         key = _load_untrusted_key(spec, encoded)
@@ -188,7 +188,7 @@ class PrivateKey:
         except ValueError:
             raise SealError("cannot decrypt the RSA ciphertext") from None
 
-    def agree(self, public: bytes) -> bytearray:
+    def derive_shared_secret(self, public: bytes) -> bytearray:
         """Return the shared secret (SP 800-56A, section 5.7.1.2) in a buffer that the caller wipes.
 
         Raises FormatError unless ``public`` is a public key on the same curve.

@@ -80,7 +80,7 @@ def harden_process(*, strict: bool, confined: bool = False) -> HardeningStatus:
         no_debugger=status["TracerPid"] == "0",
         no_new_privileges=no_new_privileges,
         # Pages are locked when they are first used, so unused mappings take no memory.
-        locked=_may_lock(status) and libc.mlockall(_MCL_CURRENT | _MCL_FUTURE | _MCL_ONFAULT) == 0,
+        locked=_can_lock_unlimited_memory(status) and libc.mlockall(_MCL_CURRENT | _MCL_FUTURE | _MCL_ONFAULT) == 0,
         secret_memory=get_arena().is_secret_memory,
         confined=confined and install_filter(),
         no_superuser=os.geteuid() != 0,
@@ -93,7 +93,7 @@ def harden_process(*, strict: bool, confined: bool = False) -> HardeningStatus:
     return achieved
 
 
-def _may_lock(status: dict[str, str]) -> bool:
+def _can_lock_unlimited_memory(status: dict[str, str]) -> bool:
     """Whether memory can be locked without a limit that would make later allocations fail."""
     unlimited = resource.getrlimit(resource.RLIMIT_MEMLOCK)[0] == resource.RLIM_INFINITY
     return unlimited or bool(int(status["CapEff"], 16) >> _CAP_IPC_LOCK & 1)

@@ -29,7 +29,7 @@ PKCS1_OID_PREFIX: Final = bytes.fromhex("06092a864886f70d0101")
 ED25519_OID: Final = bytes.fromhex("06032b6570")
 
 
-def has_algorithm(encoded: Buffer, prefix_pattern: re.Pattern[bytes], algorithm: bytes) -> bool:
+def has_algorithm_identifier(encoded: Buffer, prefix_pattern: re.Pattern[bytes], algorithm: bytes) -> bool:
     """Whether untrusted DER starts with this prefix, followed by this algorithm identifier."""
     prefix = prefix_pattern.match(encoded)
     return prefix is not None and bytes(encoded[prefix.end() : prefix.end() + len(algorithm)]) == algorithm
@@ -68,7 +68,7 @@ def encapsulate(public: bytes) -> tuple[bytearray, bytes]:
 
 def load_untrusted_public_key(public: bytes, algorithm: bytes) -> object:
     """Return an untrusted public key as the library's object; raises FormatError if it is not of this algorithm."""
-    if not has_algorithm(public, SPKI_PREFIX_PATTERN, algorithm):
+    if not has_algorithm_identifier(public, SPKI_PREFIX_PATTERN, algorithm):
         raise FormatError("not a DER-encoded public key (SubjectPublicKeyInfo) for the expected algorithm")
     try:
         return _load_public_key(public)

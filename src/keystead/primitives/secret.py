@@ -192,7 +192,7 @@ class Secret:
         return secret
 
     @classmethod
-    def from_result(cls, result: bytes) -> "Secret":
+    def from_library_bytes(cls, result: bytes) -> "Secret":
         """Return a secret with the ``bytes`` that a library call returned, and erase the original.
 
         The caller must hold the only reference. The result must have at least two bytes, because CPython shares shorter

@@ -39,7 +39,7 @@ _EXPECTED_HPKE_PUBLIC_DIGEST: Final = "d99e4496af749b54ee4a2d270c8057450624ecc5d
 
 def run_self_tests() -> None:
     """Test every primitive; raises OperatorError with the name of the first that fails."""
-    for name, gives_known_answer in _TESTS.items():
+    for name, gives_known_answer in _SELF_TESTS_BY_NAME.items():
         try:
             if gives_known_answer():
                 continue
@@ -104,7 +104,7 @@ def _make_test_secret(size: int) -> Secret:
     return Secret.from_buffer(bytearray(range(size)))
 
 
-_TESTS: Final[dict[str, Callable[[], bool]]] = {
+_SELF_TESTS_BY_NAME: Final[dict[str, Callable[[], bool]]] = {
     "SHA-256": _check_sha256,
     "HMAC-SHA-256": _check_hmac,
     "key derivation": _check_derivation,

@@ -24,28 +24,28 @@ from keystead.primitives.private_keys import (
 from keystead.primitives.public_keys import PKCS1_OID_PREFIX, encrypt, load_untrusted_public_key
 from keystead.primitives.secret import Buffer, RandomSource, Secret, move_to_buffer, wipe
 
-OWNER_WRAPPING_ALGORITHM: Final = "RSAES_OAEP_SHA_256"
-OWNER_KEY_SPECS: Final = ("RSA_3072", "RSA_4096")
+SUSPENSION_WRAPPING_ALGORITHM: Final = "RSAES_OAEP_SHA_256"
+SUSPENSION_RSA_KEY_SPECS: Final = ("RSA_3072", "RSA_4096")
 """RSA_2048 is excluded, because an owner's key has to protect the material for years."""
-_SUSPENSION_LOCK_KEY_BYTES: Final = 32
+_SUSPENSION_KEY_BYTES: Final = 32
 _PRODUCT_OF_SMALL_FACTORS: Final = factorial(751)
 """A multiple of every factor that a modulus must not have (SP 800-89, section 5.3.3)."""
-_DEVICE_WRAPPING_ALGORITHM: Final = "RSAES_OAEP_SHA_1"
+_HSM_WRAPPING_ALGORITHM: Final = "RSAES_OAEP_SHA_1"
 """The only algorithm that every device supports. OAEP does not rely on collision resistance."""
-_DEVICE_HMAC_KEY_BYTES: Final = 64
+_HSM_HMAC_KEY_BYTES: Final = 64
 """Keys are padded with zeros to this size, as HMAC-SHA-512 does anyway. Some devices reject shorter keys."""
 _AES_KEY_WRAP_PREFIX: Final = "RSA_AES_KEY_WRAP"
 _AES_KEY_BYTES: Final = 32
 
 
-def validate_owner_key(public: bytes) -> bytes:
+def validate_suspension_public_key(public: bytes) -> bytes:
     """Validate the RSA public key under which an owner suspends a KMS key, and return its SHA-256 fingerprint.
 
     The fingerprint tells the owner which private key is needed later. Raises FormatError unless the key has one of
     ``SUSPENSION_RSA_KEY_SPECS`` and the exponent 65,537, and is canonically encoded as SubjectPublicKeyInfo.
     """
     key = load_untrusted_public_key(public, PKCS1_OID_PREFIX)
-    sizes = {RSA_BITS[spec] for spec in OWNER_KEY_SPECS}
+    sizes = {RSA_BITS[spec] for spec in SUSPENSION_RSA_KEY_SPECS}
     if not isinstance(key, RSAPublicKey) or key.key_size not in sizes or key.public_numbers().e != RSA_PUBLIC_EXPONENT:
         raise FormatError("not an RSA key of 3,072 or 4,096 bits with the exponent 65,537")
     # A modulus with a small factor is damaged or weak: the suspended key would be lost or unprotected.
@@ -58,16 +58,16 @@ def validate_owner_key(public: bytes) -> bytes:
     return sha256(public)
 
 
-def wrap_new_key(public: bytes, source: RandomSource) -> tuple[Secret, bytes]:
+def generate_suspension_key(public: bytes, source: RandomSource) -> tuple[Secret, bytes]:
     """Generate a 32-byte key for suspending a KMS key; return it in plaintext and wrapped under the owner's RSA key.
 
     ``validate_suspension_public_key`` must have accepted the public key.
     """
-    key = Secret.random(_SUSPENSION_LOCK_KEY_BYTES, source)
-    return key, encrypt(public, OWNER_WRAPPING_ALGORITHM, key.view)
+    key = Secret.random(_SUSPENSION_KEY_BYTES, source)
+    return key, encrypt(public, SUSPENSION_WRAPPING_ALGORITHM, key.view)
 
 
-def wrap_for_device(modulus: bytes, key: Buffer) -> bytes:
+def wrap_key_for_hsm(modulus: bytes, key: Buffer) -> bytes:
     """Wrap an HMAC-SHA-512 key for the RSA key of a hardware security module.
 
     Raises FormatError if ``modulus`` is not a valid RSA modulus.
@@ -77,12 +77,12 @@ def wrap_for_device(modulus: bytes, key: Buffer) -> bytes:
         public = numbers.public_key().public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)
     except ValueError:
         raise FormatError("not a valid RSA modulus") from None
-    with Secret.zeros(_DEVICE_HMAC_KEY_BYTES) as padded:
+    with Secret.zeros(_HSM_HMAC_KEY_BYTES) as padded:
         padded.view[: len(key)] = key
-        return encrypt(public, _DEVICE_WRAPPING_ALGORITHM, padded.view)
+        return encrypt(public, _HSM_WRAPPING_ALGORITHM, padded.view)
 
 
-def unwrap_for_owner(
+def unwrap_suspension_key(
     private: Buffer, lock: bytes, owner: bytes, validate: Callable[[str, Buffer], None] = validate_material
 ) -> Secret:
     """Unwrap the key that protects a suspended KMS key, with the RSA private key of the owner who suspended it.
@@ -91,11 +91,13 @@ def unwrap_for_owner(
     ``validate`` raises unless the private key is valid, which takes up to a second. Raises FormatError if the private
     key is invalid or belongs to another owner, and SealError if it does not unwrap the key.
     """
-    spec = next((spec for spec in OWNER_KEY_SPECS if RSA_BITS[spec] == 8 * len(lock)), OWNER_KEY_SPECS[0])
+    spec = next(
+        (spec for spec in SUSPENSION_RSA_KEY_SPECS if RSA_BITS[spec] == 8 * len(lock)), SUSPENSION_RSA_KEY_SPECS[0]
+    )
     validate(spec, private)
     if sha256(derive_public_key(spec, private)) != owner:
         raise FormatError("the private key does not belong to the key's owner")
-    return Secret.from_buffer(PrivateKey(spec, private).decrypt(OWNER_WRAPPING_ALGORITHM, lock))
+    return Secret.from_buffer(PrivateKey(spec, private).decrypt(SUSPENSION_WRAPPING_ALGORITHM, lock))
 
 
 def unwrap_imported_material(spec: str, private_key: Buffer, algorithm: str, wrapped: bytes) -> bytearray:

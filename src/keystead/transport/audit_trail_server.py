@@ -11,7 +11,7 @@ import msgspec
 
 from keystead.core.audit import archiving
 from keystead.core.audit.reading import Author
-from keystead.core.ports import Buffer, Channel, ChannelHandler, Clock, LogUsage
+from keystead.core.ports import Buffer, Channel, ChannelHandler, Clock, LogDiskUsage
 from keystead.errors import FormatError, NotArchived, NotWrittenDown, PartUnavailable, Refusal, SignatureError
 from keystead.primitives.openssh import OperatorPublicKey
 
@@ -27,7 +27,7 @@ class ArchivableTrail(Protocol):
         """The ID of the security module or authentication service that writes and signs this audit trail."""
 
     @property
-    def finished(self) -> int:
+    def last_finished_file_number(self) -> int:
         """Number of the newest audit file that will not change again; 0 if there is none."""
 
     def rotate_file_if_older(self, moment: int) -> None:
@@ -36,10 +36,10 @@ class ArchivableTrail(Protocol):
         Raises NotWrittenDown if the audit trail cannot be written.
         """
 
-    def is_needed(self, part: int) -> bool:
+    def is_file_needed_for_restart(self, part: int) -> bool:
         """Return whether the service that writes the trail needs this audit file to continue it after a restart."""
 
-    def usage(self) -> LogUsage:
+    def get_disk_usage(self) -> LogDiskUsage:
         """Return the oldest audit file's number, and the used and free disk space."""
 
     def read(self, part: int, start: int, size: int) -> bytes:
@@ -119,10 +119,10 @@ class ArchiverConnection(ChannelHandler):
         trail, now = self._trail, self._clock.now()
         with suppress(NotWrittenDown):  # on a full disk, removing older files frees space
             trail.rotate_file_if_older(now - MAX_OPEN_FILE_AGE_MS)
-        usage = trail.usage()
-        is_removable = self._policy.archiver is not None and not trail.is_needed(usage.oldest)
+        usage = trail.get_disk_usage()
+        is_removable = self._policy.archiver is not None and not trail.is_file_needed_for_restart(usage.oldest)
         is_due = is_removable and self._policy.retention.has_expired(usage, now)
-        return archiving.TrailStatus(trail.author, usage.oldest, trail.finished, is_due)
+        return archiving.TrailStatus(trail.author, usage.oldest, trail.last_finished_file_number, is_due)
 
     def _remove_file(self, request: archiving.RemoveAuditFileRequest) -> None:
         """Remove an audit file that the archiver has stored; raises SignatureError, NotArchived, NotWrittenDown."""
@@ -131,7 +131,7 @@ class ArchiverConnection(ChannelHandler):
         acknowledgement = archiving.verify_acknowledgement(request, self._policy.archiver)
         if acknowledgement.module != self._trail.author:
             raise NotArchived("the archiver's acknowledgement is for another service's audit trail")
-        if not self._policy.retention.has_expired(self._trail.usage(), self._clock.now()):
+        if not self._policy.retention.has_expired(self._trail.get_disk_usage(), self._clock.now()):
             raise NotArchived("the retention period of this audit file has not ended")
         self._trail.remove(acknowledgement.part, acknowledgement.digest)
         self._on_removed(acknowledgement.part)

@@ -17,9 +17,10 @@ MASKED_MARKS = {
 }
 """The marks in hexadecimal, each byte XOR ``MASK``, because loading this file must not put a mark in memory."""
 PURPOSES = {
-    "renew": "root",
+    "save_under_new_root_secret": "root",
+    "replace_sealing_key": "root",
     "issue_token": "key",
-    "generate_token": "key",
+    "generate_key_token": "key",
     "open_state_store": "key",
     "grant": "session",
     "generate_random": "released",

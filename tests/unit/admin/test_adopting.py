@@ -39,7 +39,7 @@ def test_it_follows_from_the_configuration(root: Path, *, has_record: bool) -> N
     state = root / "var" / "lib" / "keystead"
     before = {path: path.read_bytes() for path in root.rglob("*") if path.is_file()}
     if has_record:
-        DataDirectory(state).complete_first_start(FOUNDED)
+        DataDirectory(state).complete_initialization(FOUNDED)
     assert complete_manual_install(root) == DataDirectory(state).read_installation() == FOUNDED
     assert read_endpoint(state).url == "http://127.0.0.1:7600"
     assert (state / "run" / "module-2.sock").readlink() == Path("/run/keystead/module-2/socket")

@@ -20,7 +20,7 @@ from keystead.host.data_directory import DataDirectory, Installation
 from keystead.host.system import HostDisk
 from keystead.host.terminal import ExitStatus
 from keystead.persistence.domain_directory import publish_genesis
-from keystead.services.archiver.archives import format_part_name
+from keystead.services.archiver.archives import format_audit_file_name
 from tests.simulators.audit_trails import (
     ACCOUNT,
     KEY_ARN,
@@ -43,7 +43,7 @@ def data(tmp_path: Path) -> Path:
     """Return a data directory with six uses by two modules, one of which restarted."""
     data = tmp_path / "data"
     publish_genesis(HostDisk(data / "domain", public=True), PARTIES.genesis)
-    DataDirectory(data).complete_first_start(Installation(account_id=ACCOUNT, region=REGION, domain=DOMAIN))
+    DataDirectory(data).complete_initialization(Installation(account_id=ACCOUNT, region=REGION, domain=DOMAIN))
     write_audit_file(
         data / "module-1" / "audit",
         make_audit_block(1),
@@ -339,7 +339,7 @@ def test_an_archive_is_proven_without_the_service(
     for arguments in ((), documents):
         whole, restored = elsewhere.verified("--archive", str(archive), *arguments)
         assert (whole["uses"], whole["signed"], restored["uses"]) == (4, 4, 1)
-    changed((3).to_bytes(16, "big"))(archive / module("module-1").id.hex(), format_part_name(1))
+    changed((3).to_bytes(16, "big"))(archive / module("module-1").id.hex(), format_audit_file_name(1))
     told = elsewhere("verify", "--archive", str(archive), ending=ExitStatus.FAILED)
     assert "is broken in part 1 after use 1: part 2 does not go on where part 1 ends" in told
     assert "nowhere" in elsewhere("verify", "--archive", "nowhere", ending=ExitStatus.NOT_FOUND)

@@ -50,7 +50,7 @@ def shell(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> Shell:
     parties = Parties([ADA, SERVICE], ("module-1",), QuorumRules(make_quorum_rule(1, ADA)))
     publish_genesis(HostDisk(tmp_path / "domain", public=True), parties.genesis)
     installation = Installation(account_id=ACCOUNT, region="eu-central-1", domain=parties.state.domain.hex())
-    DataDirectory(tmp_path).complete_first_start(installation)
+    DataDirectory(tmp_path).complete_initialization(installation)
     initialize_authentication(tmp_path, ACCOUNT)
     return Shell(tmp_path, capsys)
 

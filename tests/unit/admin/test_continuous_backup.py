@@ -327,7 +327,7 @@ def test_keys_are_shipped_while_the_users_cannot_be_read(host):
 
 def test_keys_under_a_domain_key_that_is_still_being_installed_are_restored(host):
     token = host.domain.propose(AddDomainKey())
-    DomainDocuments(host.documents).begin(token)
+    DomainDocuments(host.documents).publish_pending_token(token)
     host.domain.install(token)
     host.ship_each("b")
     assert host.restore()[0] == "ab"

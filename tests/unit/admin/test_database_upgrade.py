@@ -41,10 +41,10 @@ class FakeCluster:
 def cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> FakeCluster:
     fake = FakeCluster()
     monkeypatch.setattr(database_upgrade, "PatroniClusterClient", lambda: fake)
-    monkeypatch.setattr(database_upgrade, "AGENT_CONFIG_FILE", tmp_path)
+    monkeypatch.setattr(database_upgrade, "DATABASE_AGENT_CONFIG_FILE", tmp_path)
     monkeypatch.setattr(database_upgrade, "POLL_INTERVAL_SECONDS", 0)
     monkeypatch.setattr(database_upgrade, "require_patroni", lambda: None)
-    monkeypatch.setattr(database_upgrade, "_is_running_other_patroni", lambda: "restart" not in fake.events)
+    monkeypatch.setattr(database_upgrade, "_is_running_different_patroni_version", lambda: "restart" not in fake.events)
     monkeypatch.setattr(systemd_units, "run_command", lambda _program, verb, _unit: fake.events.append(verb))
     return fake
 
@@ -58,7 +58,7 @@ def test_a_server_restarts_once_and_a_primary_hands_over_first(
     cluster: FakeCluster, order: str, events: list[str]
 ) -> None:
     cluster.order = list(order)
-    database_upgrade.check_server()
+    database_upgrade.require_upgradable_server()
     assert [database_upgrade.upgrade_server() for _ in range(2)] == [True, False]
     assert cluster.events == events
 
@@ -66,9 +66,9 @@ def test_a_server_restarts_once_and_a_primary_hands_over_first(
 def test_the_primary_waits_for_unsafe_standbys(cluster: FakeCluster) -> None:
     cluster.unsafe = {"a", "c"}
     with pytest.raises(ForbiddenError, match="standbys on c run a version of Patroni that is too old"):
-        database_upgrade.check_server()
+        database_upgrade.require_upgradable_server()
     cluster.order = ["b", "a", "c"]
-    database_upgrade.check_server()
+    database_upgrade.require_upgradable_server()
 
 
 def test_a_primary_that_cannot_hand_over_is_not_restarted(

@@ -54,7 +54,7 @@ def test_an_update_waits_for_a_link_that_reaches_nobody(tmp_path: Path) -> None:
 
     async def problem(*, is_connected: bool) -> str:
         async def report() -> MonitoringReport:
-            return MonitoringReport("", (metrics.HOST_CONNECTED.sample(is_connected, "b"),))
+            return MonitoringReport("", (metrics.HOST_CONNECTED_METRIC.sample(is_connected, "b"),))
 
         listener = await UnixNetwork().listen(address, lambda: ReportSender(report))
         found = await check_module_versions(config)

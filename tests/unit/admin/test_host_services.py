@@ -57,16 +57,18 @@ def working_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 def make_host(name: str, *options: str) -> Path:
     """Return the root of a named host with TLS and PostgreSQL. Its data directory is complete, so no process starts."""
     host = ProductionHost(Path(name).absolute())
-    directory = DataDirectory(host.state / production.INCOMING_DIRECTORY)
+    directory = DataDirectory(host.state / production.INSTALL_STAGING_DIRECTORY)
     directory.prepare()
-    directory.begin_first_start()
+    directory.begin_initialization()
     parties = Parties([ADA, LINK], ["host-a-module-1", "host-a-module-2"], QuorumRules(make_quorum_rule(1, ADA)))
     publish_genesis(HostDisk(directory.path / "domain", public=True), parties.genesis)
     HostDisk(directory.path / "link").write("operator_key", LINK.key.dump())
     HostDisk(directory.path / "link").write("operator_key.pub", LINK.key.public_line.encode())
     if "--object-store" in options:
         HostDisk(directory.path / "storage").write("operator_key", ADA.key.dump())
-    directory.complete_first_start(Installation("123456789012", "eu-central-1", parties.state.domain.hex(), DATABASE))
+    directory.complete_initialization(
+        Installation("123456789012", "eu-central-1", parties.state.domain.hex(), DATABASE)
+    )
     serving = ("--name", "host-a", "--host", "192.0.2.1", "--tls-name", "keys.example")
     database = ("--database", DATABASE, "--database-password-file", "password")
     assert run_cli(["init", "--operator-key", "ada", "--root", str(host.root), *serving, *database, *options]) == 0
@@ -206,7 +208,12 @@ def test_kubernetes_gets_a_certificate_for_the_name_of_the_kmip_service() -> Non
     fields = dict.fromkeys(("region", "account_id", "database_password"))
     server = TlsServerSettings(port=5696, tls_names=("kmip.example",))
     options = HostOptions(
-        layout=production.Layout.KUBERNETES, root=Path("new"), modules=2, database=DATABASE, kmip=server, **fields
+        layout=production.DeploymentLayout.KUBERNETES,
+        root=Path("new"),
+        modules=2,
+        database=DATABASE,
+        kmip=server,
+        **fields,
     )
     assert options.plan_server_certificates() == {"kmip": ("kmip.example", "keystead-kmip")}
     for changed in ({"port": 5697}, {"tls_cert": Path("/kmip.pem")}):

@@ -42,12 +42,16 @@ def commands(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> list[str]:
     monkeypatch.setattr(systemd_units.os, "geteuid", lambda: 0)
     monkeypatch.setattr(systemd_units, "run_command", run)
     monkeypatch.setattr(systemd_units, "UNIT_DIRECTORY", tmp_path / "units")
-    monkeypatch.setattr(systemd_units, "_SYSTEM_FILES", {name: tmp_path / name for name in systemd_units._SYSTEM_FILES})  # noqa: SLF001
+    monkeypatch.setattr(
+        systemd_units,
+        "_SYSUSERS_AND_TMPFILES_PATHS",
+        {name: tmp_path / name for name in systemd_units._SYSUSERS_AND_TMPFILES_PATHS},  # noqa: SLF001
+    )
     monkeypatch.setattr(host_upgrade, "PREVIOUS_UNITS_DIRECTORY", tmp_path / "former")
     monkeypatch.setattr(host_upgrade, "PROGRESS_FILE", tmp_path / "upgrade.json")
     monkeypatch.setattr(host_upgrade, "COMMAND_SYMLINK", tmp_path / "keystead")
     monkeypatch.setattr(host_upgrade.production, "DOMAIN_DIRECTORY", tmp_path / "domain")
-    monkeypatch.setattr(host_upgrade.database_upgrade, "AGENT_CONFIG_FILE", tmp_path / "database.toml")
+    monkeypatch.setattr(host_upgrade.database_upgrade, "DATABASE_AGENT_CONFIG_FILE", tmp_path / "database.toml")
     monkeypatch.setattr(host_upgrade.database_users.builtin_database, "STATE_DIRECTORY", tmp_path / "database")
     monkeypatch.setattr(host_upgrade, "_require_systemd_host", lambda: None)
     monkeypatch.setattr(host_upgrade, "_find_problems", lambda _: set())

@@ -41,7 +41,7 @@ def data(tmp_path: Path) -> Path:
     parties = Parties([ADA], ("module-1",), QuorumRules(make_quorum_rule(1, ADA)))
     publish_genesis(HostDisk(tmp_path / "data" / "domain", public=True), parties.genesis)
     decided = Installation(account_id="111122223333", region="us-east-1", domain=parties.state.domain.hex())
-    DataDirectory(tmp_path / "data").complete_first_start(decided)
+    DataDirectory(tmp_path / "data").complete_initialization(decided)
     (tmp_path / "ada").write_bytes(ADA.key.dump())
     return tmp_path / "data"
 
@@ -67,7 +67,7 @@ def test_keys_that_were_replaced_on_the_way_are_noticed(
     data: Path, application: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """The request, and whoever signs it, show another fingerprint than the host did."""
-    printed = compute_host_fingerprint(join_hosts.read_application(application)[1])
+    printed = compute_host_fingerprint(join_hosts.read_join_request(application)[1])
     request = ("domain", "request", "--data", str(data), "--output", str(data.parent / "one.request"), "--json")
     adding = ("add-host", str(application))
     assert run_cli([*request, "--fingerprint", printed, *adding]) == ExitStatus.DONE
@@ -94,7 +94,7 @@ def test_the_module_alone_is_not_enough(data: Path, application: Path, capsys: p
     printed = compute_module_fingerprint(NEW.identity, NEW.sealing, NEW.slot)
     request = ["domain", "request", "--data", str(data), "--fingerprint", printed, "add-host", str(application)]
     assert run_cli(request) == ExitStatus.REFUSED
-    assert compute_host_fingerprint(join_hosts.read_application(application)[1]) in capsys.readouterr().err
+    assert compute_host_fingerprint(join_hosts.read_join_request(application)[1]) in capsys.readouterr().err
 
 
 def test_a_person_compares_before_signing(
@@ -106,7 +106,7 @@ def test_a_person_compares_before_signing(
     request = ["domain", "request", "--data", str(data), "--sign-with", str(data.parent / "ada")]
     assert run_cli([*request, "add-host", str(application)]) == ExitStatus.REFUSED
     printed = capsys.readouterr().err
-    assert compute_host_fingerprint(join_hosts.read_application(application)[1]) in printed
+    assert compute_host_fingerprint(join_hosts.read_join_request(application)[1]) in printed
     assert "nothing was signed" in printed
 
 
@@ -116,8 +116,8 @@ def test_a_person_compares_before_signing(
 def test_an_application_names_its_own_host(application: Path, host: Mapping[str, Any]) -> None:
     """It cannot take the place of another one, or claim more modules than the quorum approves."""
     file = changed(application, host=json.loads(application.read_text())["host"] | host)
-    with pytest.raises(ForbiddenError, match="module names do not match"):
-        join_hosts.read_application(file)
+    with pytest.raises(ForbiddenError, match="modules have different names"):
+        join_hosts.read_join_request(file)
 
 
 def test_another_invitation_is_refused(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:

@@ -17,7 +17,7 @@ from keystead.admin.provision.deployment_targets import DEPLOYMENT_TARGETS, requ
 from keystead.admin.provision.host_options import HostOptions
 from keystead.admin.provision.init import initialize_host
 from keystead.admin.provision.install_files import create_runtime_directories
-from keystead.admin.provision.join_hosts import APPLICATION_FILE, HostJoinRequest, join_domain
+from keystead.admin.provision.join_hosts import JOIN_REQUEST_FILE, HostJoinRequest, join_domain
 from keystead.admin.provision.production_host import write_database_password
 from keystead.admin.provision.storage_setup import ObjectStoreAccess, parse_object_store_options
 from keystead.admin.repository.move import move_repository
@@ -27,8 +27,8 @@ from keystead.errors import ForbiddenError, NotFoundError, OperatorError, UsageE
 from keystead.host.config.other_hosts import PeerHost
 from keystead.host.config.production import (
     CONTAINER_USER_AND_GROUP_IDS,
-    INCOMING_DIRECTORY,
-    Layout,
+    INSTALL_STAGING_DIRECTORY,
+    DeploymentLayout,
     ProductionSettings,
     UnixAccounts,
 )
@@ -48,7 +48,7 @@ from keystead.host.config.toml_io import load
 from keystead.host.data_directory import DataDirectory, Installation
 from keystead.host.endpoint import RootCredentials, reject_production_directory, write_credentials
 from keystead.host.listener import ReloadableCertificate
-from keystead.host.service_names import read_module_list, write_device_file, write_module_list
+from keystead.host.service_names import read_module_list, write_hsm_configuration, write_module_list
 from keystead.identifiers import DomainId
 from keystead.persistence import preflight, sqlite
 from keystead.primitives.openssh import OperatorKey, OperatorPublicKey
@@ -75,22 +75,22 @@ def root(tmp_path: Path) -> Path:
         (tmp_path / "root" / "etc" / file).write_text(
             "".join(f"{name}:x:{number}:\n" for name in CONTAINER_USER_AND_GROUP_IDS)
         )
-    directory = DataDirectory(tmp_path / "root" / "var" / "lib" / "keystead" / INCOMING_DIRECTORY)
+    directory = DataDirectory(tmp_path / "root" / "var" / "lib" / "keystead" / INSTALL_STAGING_DIRECTORY)
     directory.prepare()
-    directory.begin_first_start()
+    directory.begin_initialization()
     for name in (*FILES, "operator/operator_key", "repository.sqlite", "repository.sqlite-wal"):
         (directory.path / name).parent.mkdir(parents=True, exist_ok=True)
         (directory.path / name).write_text(name)
     write_module_list(directory.path, ["module-1", "module-4"])
     write_credentials(directory.path, RootCredentials("AKIAEXAMPLE", "a secret"))
-    directory.complete_first_start(DECIDED)
+    directory.complete_initialization(DECIDED)
     return tmp_path / "root"
 
 
 def options(root: Path, /, **changed: Any) -> HostOptions:
     """Return options with these changes."""
     chosen: dict[str, Any] = {
-        "layout": Layout.SYSTEMD,
+        "layout": DeploymentLayout.SYSTEMD,
         "root": root,
         "region": None,
         "account_id": None,
@@ -188,7 +188,7 @@ def test_an_interrupted_command_is_continued(root: Path) -> None:
     (state / "cryptography" / "operator_key").unlink()
     assert init(root) == 0
     assert {name: (state / name).read_text() for name in FILES} == {name: name for name in FILES}
-    assert not (state / INCOMING_DIRECTORY).exists()
+    assert not (state / INSTALL_STAGING_DIRECTORY).exists()
 
 
 def test_credentials_go_to_the_file_that_was_named(root: Path, capsys: pytest.CaptureFixture[str]) -> None:
@@ -204,7 +204,7 @@ def test_credentials_go_to_the_file_that_was_named(root: Path, capsys: pytest.Ca
 @pytest.mark.parametrize("place", ["etc/keystead/coordinator.toml", "var/lib/keystead/module-1/module.sealed"])
 def test_files_of_another_installation_are_left_alone(root: Path, place: str) -> None:
     """Nothing is founded among files whose record is missing."""
-    (root / "var" / "lib" / "keystead" / INCOMING_DIRECTORY).rename(root / "elsewhere")
+    (root / "var" / "lib" / "keystead" / INSTALL_STAGING_DIRECTORY).rename(root / "elsewhere")
     (root / place).parent.mkdir(parents=True, exist_ok=True)
     (root / place).write_text("")
     with pytest.raises(ForbiddenError, match="another installation"):
@@ -218,7 +218,7 @@ def test_a_host_without_the_users_is_told_how_to_get_them(root: Path) -> None:
     with pytest.raises(NotFoundError, match="keystead-module") as refused:
         init(root)
     assert "systemd-sysusers" in refused.value.next_step
-    assert (root / "var" / "lib" / "keystead" / INCOMING_DIRECTORY / "module-1" / "module.sealed").exists()
+    assert (root / "var" / "lib" / "keystead" / INSTALL_STAGING_DIRECTORY / "module-1" / "module.sealed").exists()
 
 
 def test_the_certificate_is_read_where_the_front_end_will_find_it(root: Path) -> None:
@@ -290,7 +290,7 @@ def test_an_interruption_after_the_move_to_a_database_can_be_repeated(
 
     monkeypatch.setattr(preflight, "require_usable_database", require_usable)
     monkeypatch.setattr(sqlite, "upgrade", lambda _: None)
-    monkeypatch.setattr(DEPLOYMENT_TARGETS[Layout.SYSTEMD], "move_database", move)
+    monkeypatch.setattr(DEPLOYMENT_TARGETS[DeploymentLayout.SYSTEMD], "move_database", move)
     database = "postgresql://keystead@127.0.0.1/keystead"
     found.append(DomainId(bytes.fromhex(DECIDED.domain)))
     for _ in range(2):
@@ -334,8 +334,11 @@ def test_containers_get_directories_for_their_sockets(root: Path) -> None:
         ({"tls_cert": Path("/etc/none.pem")}, UsageError),
         ({"tls_cert": Path("none.pem"), "tls_key": Path("none.key")}, UsageError),
         ({"tls_cert": Path("/none.pem"), "tls_key": Path("/none.key")}, OperatorError),
-        ({"layout": Layout.KUBERNETES}, UsageError),
-        ({"layout": Layout.KUBERNETES, "root": Path("/"), "database": "postgresql://db/keystead"}, UsageError),
+        ({"layout": DeploymentLayout.KUBERNETES}, UsageError),
+        (
+            {"layout": DeploymentLayout.KUBERNETES, "root": Path("/"), "database": "postgresql://db/keystead"},
+            UsageError,
+        ),
         ({"tls_cert": Path("/a.pem"), "tls_key": Path("/a.key"), "tls_names": ("localhost",)}, UsageError),
         ({"database": "keys.sqlite"}, UsageError),
         ({"database": "postgresql://one:secret@localhost/keys"}, UsageError),
@@ -361,7 +364,7 @@ def test_no_host_joins_the_pods_of_a_chart(root: Path) -> None:
     """Their links are in the domain from the start."""
     invitation: Any = None
     with pytest.raises(UsageError, match="cannot join a Kubernetes installation"):
-        join_domain(options(root, layout=Layout.KUBERNETES, name="host-b"), invitation, as_json=True)
+        join_domain(options(root, layout=DeploymentLayout.KUBERNETES, name="host-b"), invitation, as_json=True)
 
 
 def test_a_host_prints_its_fingerprint_again(root: Path, capsys: pytest.CaptureFixture[str]) -> None:
@@ -370,7 +373,7 @@ def test_a_host_prints_its_fingerprint_again(root: Path, capsys: pytest.CaptureF
     host = PeerHost("host-b", "host-b.example:7601", ["module-1"])
     key = person("host-b", Permission.LINK).key.public.to_line("host-b")
     application = HostJoinRequest(DECIDED.domain, host, member("host-b-module-1"), {"link": key})
-    (root / "var" / "lib" / "keystead" / APPLICATION_FILE).write_bytes(msgspec.json.encode(application))
+    (root / "var" / "lib" / "keystead" / JOIN_REQUEST_FILE).write_bytes(msgspec.json.encode(application))
     capsys.readouterr()
     invitation: Any = None
     assert join_domain(options(root, name=host.name, address=host.address), invitation, as_json=True) == 0
@@ -391,9 +394,9 @@ def test_a_device_service_gets_its_pin_and_the_domain(root: Path) -> None:
     for path in (device.library, device.pin_file):
         Path(path).write_text("1234")
     state = root / "var" / "lib" / "keystead"
-    write_device_file(state / INCOMING_DIRECTORY / "module-4", device)
+    write_hsm_configuration(state / INSTALL_STAGING_DIRECTORY / "module-4", device)
     with pytest.raises(ForbiddenError, match="not in the container images"):
-        init(root, layout=Layout.CONTAINERS)
+        init(root, layout=DeploymentLayout.CONTAINERS)
     init(root)
     configured = load(root / "etc" / "keystead" / "device-4.toml", DeviceConfiguration)
     assert (configured.token, configured.domain_keys) == ("a token", True)
@@ -405,8 +408,8 @@ def test_a_device_service_gets_its_pin_and_the_domain(root: Path) -> None:
     assert load(root / "etc" / "keystead" / "module-1.toml", ModuleConfiguration).root_slot == "file"
 
 
-@pytest.mark.parametrize(("layout", "number"), [(Layout.CONTAINERS, 2), (Layout.SYSTEMD, 1)])
-def test_devices_are_refused_that_no_service_could_use(root: Path, layout: Layout, number: int) -> None:
+@pytest.mark.parametrize(("layout", "number"), [(DeploymentLayout.CONTAINERS, 2), (DeploymentLayout.SYSTEMD, 1)])
+def test_devices_are_refused_that_no_service_could_use(root: Path, layout: DeploymentLayout, number: int) -> None:
     """The images have no library of a manufacturer, and each module needs its own device."""
     with pytest.raises(UsageError) as refused:
         init(root, layout=layout, devices=(root / "device.toml",) * number)
@@ -416,7 +419,7 @@ def test_devices_are_refused_that_no_service_could_use(root: Path, layout: Layou
 def test_a_storage_service_is_set_up_on_request(root: Path, tmp_path: Path) -> None:
     """It has its own key of the certificate, and the access key for the object store."""
     (tmp_path / "access").write_text("AKIAEXAMPLE\na secret\n".replace(" ", ""))
-    key = root / "var" / "lib" / "keystead" / INCOMING_DIRECTORY / "storage" / "operator_key"
+    key = root / "var" / "lib" / "keystead" / INSTALL_STAGING_DIRECTORY / "storage" / "operator_key"
     key.parent.mkdir()
     key.write_text("its key")
     store = ObjectStoreAccess("https://s3.example", tmp_path / "access")
@@ -467,7 +470,7 @@ def test_the_identity_service_has_a_certificate_of_its_own(root: Path) -> None:
     [
         ("s3.example", "id secret", {}, "URL of an object store"),
         ("https://s3.example", "id", {}, "does not contain an access key"),
-        ("https://s3.example", "id secret", {"layout": Layout.CONTAINERS}, "no storage service"),
+        ("https://s3.example", "id secret", {"layout": DeploymentLayout.CONTAINERS}, "no storage service"),
         ("https://s3.example", "id secret", {}, "does not list the storage service"),
     ],
     ids=["no scheme", "no secret", "containers", "existing domain"],
@@ -492,7 +495,7 @@ def test_an_object_store_needs_its_access_key(given: tuple[str | None, Path | No
 
 def test_stored_objects_are_not_thrown_away(root: Path) -> None:
     """The object store of ``keystead up`` has no unit."""
-    objects = root / "var" / "lib" / "keystead" / INCOMING_DIRECTORY / "object-store" / "objects"
+    objects = root / "var" / "lib" / "keystead" / INSTALL_STAGING_DIRECTORY / "object-store" / "objects"
     objects.mkdir(parents=True)
     with pytest.raises(ForbiddenError, match="would be lost"):
         init(root)
@@ -525,9 +528,9 @@ def test_audit_trails_have_an_archiver_from_the_start(root: Path, tmp_path: Path
     [
         ({"audit_archives": ("archive",)}, "absolute path"),
         ({"audit_archives": ("ftp://example",)}, "neither an archive"),
-        ({"audit_archives": ("/archive",), "layout": Layout.CONTAINERS}, "no archiver"),
+        ({"audit_archives": ("/archive",), "layout": DeploymentLayout.CONTAINERS}, "no archiver"),
         (
-            {"audit_archives": ("/archive",), "layout": Layout.KUBERNETES, "database": "postgresql://db/a"},
+            {"audit_archives": ("/archive",), "layout": DeploymentLayout.KUBERNETES, "database": "postgresql://db/a"},
             "cannot be a directory",
         ),
     ],
@@ -552,8 +555,8 @@ def test_a_host_for_others_gets_a_key_for_its_link(root: Path, capsys: pytest.Ca
 
 def test_data_that_was_in_production_needs_no_access_key(root: Path, capsys: pytest.CaptureFixture[str]) -> None:
     """Only the register of principals has it there, and backups have what is there."""
-    (root / "var" / "lib" / "keystead" / INCOMING_DIRECTORY / "credentials").unlink()
-    (root / "var" / "lib" / "keystead" / INCOMING_DIRECTORY / "operator" / "operator_key").unlink()
+    (root / "var" / "lib" / "keystead" / INSTALL_STAGING_DIRECTORY / "credentials").unlink()
+    (root / "var" / "lib" / "keystead" / INSTALL_STAGING_DIRECTORY / "operator" / "operator_key").unlink()
     assert init(root, as_json=False, credentials=root.parent / "credentials") == 0
     shown = capsys.readouterr()
     assert "access key      as before" in shown.out
@@ -586,7 +589,7 @@ def test_no_link_in_a_roles_directory_is_followed(root: Path, victim: Path, name
 @pytest.mark.parametrize("is_hard", [True, False])
 def test_no_link_in_the_data_of_another_user_is_followed(root: Path, victim: Path, *, is_hard: bool) -> None:
     """It may be the data directory of somebody who may not read what root may."""
-    link = root / "var" / "lib" / "keystead" / INCOMING_DIRECTORY / "domain" / "notes"
+    link = root / "var" / "lib" / "keystead" / INSTALL_STAGING_DIRECTORY / "domain" / "notes"
     if is_hard:
         link.hardlink_to(victim)
     else:
@@ -598,7 +601,7 @@ def test_no_link_in_the_data_of_another_user_is_followed(root: Path, victim: Pat
 
 def test_a_data_directory_elsewhere_is_refused(root: Path) -> None:
     """Its owner could change it meanwhile."""
-    incoming = root / "var" / "lib" / "keystead" / INCOMING_DIRECTORY
+    incoming = root / "var" / "lib" / "keystead" / INSTALL_STAGING_DIRECTORY
     incoming.rename(root / "elsewhere")
     incoming.symlink_to(root / "elsewhere")
     with pytest.raises(ForbiddenError, match="is a link"):

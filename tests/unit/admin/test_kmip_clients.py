@@ -236,8 +236,8 @@ def test_iam_neither_renames_nor_deletes_a_client():
 @pytest.mark.parametrize(("days", "words"), [(31, None), (29, "expires in 29 days"), (-1, "has expired")])
 def test_status_warns_thirty_days_before_a_certificate_expires(days, words):
     samples = (
-        metrics.KMIP_CLIENT_EXPIRES.sample(days * 86_400, "nas"),
-        metrics.CERTIFICATE_EXPIRES.sample(days * 86_400),
+        metrics.KMIP_CERTIFICATE_EXPIRY_METRIC.sample(days * 86_400, "nas"),
+        metrics.CERTIFICATE_EXPIRY_METRIC.sample(days * 86_400),
     )
     for find_warnings in (status.find_client_warnings, status.find_service_warnings):
         warnings = find_warnings(MonitoringReport("", samples), 0)

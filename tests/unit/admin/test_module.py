@@ -12,7 +12,7 @@ from keystead.admin.domain.requests import RequestOptions
 from keystead.admin.recovery.commands import create_modules
 from keystead.core.domain.state import compute_module_fingerprint
 from keystead.errors import OperatorError, UsageError
-from keystead.host.service_names import read_device
+from keystead.host.service_names import read_hsm_configuration
 from tests.unit.bootstrap.test_backing_up import data as data  # noqa: PLC0414  # a fixture
 
 SHOWN = "0123 4567 89ab cdef"
@@ -57,10 +57,10 @@ def test_a_device_is_named_with_files_that_exist(tmp_path: Path) -> None:
     file = tmp_path / "hsm.toml"
     file.write_text('library = "hsm.so"\ntoken = "keys"\npin_file = "pin"\n')
     with pytest.raises(OperatorError, match=r"there is no file .*hsm\.so"):
-        read_device(file)
+        read_hsm_configuration(file)
     for name in ("hsm.so", "pin"):
         (tmp_path / name).touch()
-    assert read_device(file).pin_file == str(tmp_path / "pin")
+    assert read_hsm_configuration(file).pin_file == str(tmp_path / "pin")
 
 
 def test_a_module_has_one_root_slot(data: Path, tmp_path: Path) -> None:

@@ -64,7 +64,7 @@ def test_commands_log_in_as_the_coordinator_if_they_can(tmp_path: Path) -> None:
     """The user of the authentication service could neither count keys nor back them up."""
     recorded = production.add_credentials_to_url(DATABASE_URL, tmp_path / "authentication")
     installation = Installation(account_id="0" * 12, region="us-east-1", domain="00", repository=recorded)
-    DataDirectory(tmp_path).replace_installation(installation)
+    DataDirectory(tmp_path).replace_installation_record(installation)
     assert locate_repository(tmp_path) == recorded
     (tmp_path / "coordinator").mkdir()
     assert locate_repository(tmp_path) == production.add_credentials_to_url(DATABASE_URL, tmp_path / "coordinator")
@@ -72,8 +72,8 @@ def test_commands_log_in_as_the_coordinator_if_they_can(tmp_path: Path) -> None:
 
 def report(*further: metrics.Sample, version: str | None = "4.1.5", **standings: str) -> MonitoringReport:
     """Return what an agent reports. That of version 0.3 tells no version of Patroni."""
-    samples = [metrics.DATABASE_SERVER_METRIC.sample(1, *one) for one in standings.items()]
-    samples += [metrics.DATABASE_PATRONI_SAFE_METRIC.sample(1, host, version) for host in standings if version]
+    samples = [metrics.DATABASE_SERVER_STATE_METRIC.sample(1, *one) for one in standings.items()]
+    samples += [metrics.PATRONI_VERSION_SAFE_METRIC.sample(1, host, version) for host in standings if version]
     return MonitoringReport("", (*samples, *further))
 
 

@@ -138,7 +138,9 @@ def test_every_region_learns_the_root_users_new_access_key(shell: Shell, data: P
     """Otherwise ``keystead env`` would print a revoked key in other regions."""
     region = data / "regions" / "us-west-2"
     write_credentials(region, read_credentials(data))
-    DataDirectory(region).complete_first_start(Installation(account_id=ACCOUNT, region=region.name, domain="ab" * 32))
+    DataDirectory(region).complete_initialization(
+        Installation(account_id=ACCOUNT, region=region.name, domain="ab" * 32)
+    )
     shell.told("key", "root")
     assert read_credentials(region) == read_credentials(data)
 

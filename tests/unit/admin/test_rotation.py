@@ -15,7 +15,7 @@ from keystead.core.ports import Buffer, Channel, ChannelHandler
 from keystead.core.protocols.coordination import (
     REQUEST_CODEC,
     RESPONSE_CODEC,
-    DomainKeyCounts,
+    DomainKeyUsageCounts,
     ErrorResponse,
     Request,
     RotationAction,
@@ -155,7 +155,7 @@ def test_refusals_under_a_retired_domain_key_are_told(
     data: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """Refused requests reveal forgotten keys while the domain key can still be reinstated."""
-    counts = (DomainKeyCounts(bytes(16), 70, 3), DomainKeyCounts(bytes([1]) * 16, 80, 0))
+    counts = (DomainKeyUsageCounts(bytes(16), 70, 3), DomainKeyUsageCounts(bytes([1]) * 16, 80, 0))
     monkeypatch.setattr(FakeCoordinator, "status", msgspec.structs.replace(STATUS, stage="retired", counts=counts))
     assert keystead("status", "--data", data) == 0
     (told,) = [line for line in capsys.readouterr().out.splitlines() if line.startswith("refused")]

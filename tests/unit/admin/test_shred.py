@@ -12,12 +12,12 @@ from keystead.admin.domain.documents import DomainDocumentLocation
 from keystead.admin.domain.peers import LocalServicesClient
 from keystead.admin.domain.shred_receipts import verify_receipt
 from keystead.core.keys.receipt import RECEIPT_BODY_CODEC, encode_receipt, sign_receipt_body
-from keystead.core.protocols.module_session.messages import ReceiptResponse, SignReceipt
+from keystead.core.protocols.module_session.messages import ShreddingReceiptResponse, SignReceipt
 from keystead.errors import NoDomain, NotShredded, OperatorError, PeerUnavailable, Refusal
 from keystead.host.system import HostDisk
 from tests.simulators.shredded_key import ShreddedKey
 
-Answers = Mapping[str, ReceiptResponse | Refusal | PeerUnavailable]
+Answers = Mapping[str, ShreddingReceiptResponse | Refusal | PeerUnavailable]
 
 
 class FakePeers(LocalServicesClient):
@@ -31,7 +31,7 @@ class FakePeers(LocalServicesClient):
         """Return the addresses of the modules."""
         return list(self._answers)
 
-    def request_receipt_signature(self, address: str, request: SignReceipt) -> ReceiptResponse:
+    def request_receipt_signature(self, address: str, request: SignReceipt) -> ShreddingReceiptResponse:
         """Return the answer of a module."""
         answer = self._answers[address]
         if isinstance(answer, Refusal | PeerUnavailable):
@@ -45,14 +45,14 @@ def story() -> ShreddedKey:
     return ShreddedKey().rotate()
 
 
-def signed(story: ShreddedKey, host: int) -> ReceiptResponse:
+def signed(story: ShreddedKey, host: int) -> ShreddingReceiptResponse:
     """Return the signature of a module."""
     answer = story.request_receipt(host)
-    assert isinstance(answer, ReceiptResponse)
+    assert isinstance(answer, ShreddingReceiptResponse)
     return answer
 
 
-def gathered(story: ShreddedKey, answers: Answers) -> dict[bytes, ReceiptResponse]:
+def gathered(story: ShreddedKey, answers: Answers) -> dict[bytes, ShreddingReceiptResponse]:
     """Gather the signatures of these modules."""
     question = SignReceipt(b"", {}, story.domain.operators["officer"].id, b"")
     return receipts._collect_signatures(story.domain.state, question, FakePeers(answers))  # noqa: SLF001 - what decides
@@ -80,7 +80,7 @@ def test_a_member_that_does_not_sign_is_told(story: ShreddedKey, other: Refusal 
 def test_a_signature_counts_for_whose_it_is(story: ShreddedKey) -> None:
     """A module at two addresses counts once, and an invalid signature never."""
     mine = signed(story, 0)
-    forged = ReceiptResponse(mine.body, bytes(len(mine.signature)))
+    forged = ShreddingReceiptResponse(mine.body, bytes(len(mine.signature)))
     for other in (mine, forged):
         with pytest.raises(OperatorError, match="did not sign"):
             gathered(story, {"1": mine, "2": other})
@@ -90,7 +90,7 @@ def test_members_at_different_versions_sign_no_common_receipt(story: ShreddedKey
     """Their lists of former holders of the domain key differ."""
     mine = signed(story, 0)
     with pytest.raises(OperatorError, match="different versions"):
-        receipts._combine_responses({b"1": mine, b"2": ReceiptResponse(mine.body + b"x", mine.signature)})  # noqa: SLF001 - likewise
+        receipts._combine_responses({b"1": mine, b"2": ShreddingReceiptResponse(mine.body + b"x", mine.signature)})  # noqa: SLF001 - likewise
 
 
 def test_a_receipt_is_verified_with_the_domains_documents_alone(

@@ -78,7 +78,10 @@ def test_the_front_end_is_asked_wherever_it_runs(tmp_path: Path, monkeypatch: py
 def test_a_certificate_that_ends_soon_is_a_warning() -> None:
     """From two weeks on, like the alert."""
     day = 86_400
-    told = [monitoring.MonitoringReport("", (metrics.CERTIFICATE_EXPIRES.sample(days * day),)) for days in (15, 14, -1)]
+    told = [
+        monitoring.MonitoringReport("", (metrics.CERTIFICATE_EXPIRY_METRIC.sample(days * day),))
+        for days in (15, 14, -1)
+    ]
     warnings = [" ".join(host_status.find_certificate_warnings(one, 0)) for one in told]
     assert warnings[0] == ""
     assert "ends in 14 days" in warnings[1]
@@ -90,8 +93,11 @@ def test_other_hosts_that_need_care_are_named() -> None:
     told = monitoring.MonitoringReport(
         "",
         (
-            *(metrics.HOST_READY.sample(is_ready, host) for host, is_ready in (("host-b", True), ("host-c", False))),
-            metrics.HOST_CERTIFICATE_EXPIRES.sample(3 * 86_400, "host-b"),
+            *(
+                metrics.HOST_READY_METRIC.sample(is_ready, host)
+                for host, is_ready in (("host-b", True), ("host-c", False))
+            ),
+            metrics.HOST_CERTIFICATE_EXPIRY_METRIC.sample(3 * 86_400, "host-b"),
         ),
     )
     (idle,), (ending,) = host_status.find_host_warnings(told), host_status.find_certificate_warnings(told, 0)
@@ -112,9 +118,9 @@ def test_a_backup_that_cannot_be_restored_is_a_warning() -> None:
 
 def test_an_older_register_in_the_database_is_told() -> None:
     """So is a register with the one key of version 0.2."""
-    own, went_back = metrics.IDENTITY_STORE_SEALING_KEYS_METRIC, metrics.IDENTITY_STORE_ROLLBACKS
+    own, went_back = metrics.IDENTITY_KEYS_ROTATABLE_METRIC, metrics.IDENTITY_STORE_ROLLBACKS
     told = [(own.sample(1), went_back.sample(0)), (own.sample(1), went_back.sample(2)), (own.sample(0),)]
-    told.append((metrics.IDENTITY_STORE_LACKS_KEY.sample(1),))
+    told.append((metrics.IDENTITY_STORE_KEY_MISSING_METRIC.sample(1),))
     warnings = [host_status.find_identity_store_warnings(monitoring.MonitoringReport("", samples)) for samples in told]
     assert warnings[0] == []
     assert "older users" in " ".join(warnings[1])
@@ -124,7 +130,7 @@ def test_an_older_register_in_the_database_is_told() -> None:
 
 def test_a_production_host_warns_of_an_identity_service_without_names() -> None:
     without, with_names = (
-        monitoring.MonitoringReport("", (metrics.IDENTITY_HOST_NAMES_GAUGE.sample(count),)) for count in (0, 1)
+        monitoring.MonitoringReport("", (metrics.ACCEPTED_HOST_NAME_COUNT_METRIC.sample(count),)) for count in (0, 1)
     )
     assert "Set names" in host_status.find_identity_name_warnings(without, PER_SERVICE_ISOLATION)[0]
     assert host_status.find_identity_name_warnings(with_names, PER_SERVICE_ISOLATION) == []

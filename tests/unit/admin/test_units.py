@@ -16,7 +16,11 @@ def host(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> list[tuple[str, ...
     monkeypatch.setattr(sys, "prefix", "/opt/keystead-next")  # wherever the tests run
     monkeypatch.setattr(systemd_units.os, "geteuid", lambda: 0)
     monkeypatch.setattr(systemd_units, "UNIT_DIRECTORY", tmp_path / "units")
-    monkeypatch.setattr(systemd_units, "_SYSTEM_FILES", {name: tmp_path / name for name in systemd_units._SYSTEM_FILES})  # noqa: SLF001
+    monkeypatch.setattr(
+        systemd_units,
+        "_SYSUSERS_AND_TMPFILES_PATHS",
+        {name: tmp_path / name for name in systemd_units._SYSUSERS_AND_TMPFILES_PATHS},  # noqa: SLF001
+    )
     monkeypatch.setattr(systemd_units, "run_command", lambda *command: commands.append(command))
     return commands
 
@@ -36,7 +40,7 @@ def test_units_run_the_program_that_installs_them(host: list[tuple[str, ...]], t
 @pytest.mark.usefixtures("host")
 def test_units_see_no_program_in_a_home_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """They would fail at each start."""
-    monkeypatch.setattr(sys, "prefix", str(systemd_units._HIDDEN_DIRECTORIES[1] / "keystead"))  # noqa: SLF001
+    monkeypatch.setattr(sys, "prefix", str(systemd_units._SANDBOX_HIDDEN_DIRECTORIES[1] / "keystead"))  # noqa: SLF001
     with pytest.raises(ForbiddenError, match="cannot access a program"):
         systemd_units.install_units()
     assert not (tmp_path / "units").exists()

@@ -8,12 +8,12 @@ from typing import Any
 import pytest
 from cryptography import x509
 
-from keystead.admin.provision.up import UpOptions, _bind_derived_port, build_plan, check_root_slots
+from keystead.admin.provision.up import UpOptions, _bind_derived_port, build_plan, check_root_secrets_exist
 from keystead.errors import ForbiddenError, OperatorError, UsageError
 from keystead.host.data_directory import REGIONS_DIRECTORY, DataDirectory, Installation
 from keystead.host.listener import bind_listener
 from keystead.host.plan import StartupPlan
-from keystead.host.service_names import write_device_file
+from keystead.host.service_names import write_hsm_configuration
 from tests.certificates import create_localhost_certificate
 
 
@@ -46,8 +46,8 @@ def completed(path: Path, region: str) -> DataDirectory:
     """Return a region's directory after a completed first start."""
     directory = DataDirectory(path)
     directory.prepare()
-    directory.begin_first_start()
-    directory.complete_first_start(Installation(account_id="123456789012", region=region, domain="ab" * 32))
+    directory.begin_initialization()
+    directory.complete_initialization(Installation(account_id="123456789012", region=region, domain="ab" * 32))
     return directory
 
 
@@ -98,7 +98,7 @@ def test_each_region_has_a_database_of_its_own(tmp_path: Path) -> None:
             databases(directory, both, *urls)
     with pytest.raises(OperatorError, match="more databases than regions"):
         databases(directory, (), ONE, OTHER)
-    completed(tmp_path, "eu-west-1").replace_installation(
+    completed(tmp_path, "eu-west-1").replace_installation_record(
         Installation(account_id="123456789012", region="eu-west-1", domain="ab" * 32, repository=ONE)
     )
     assert databases(directory, ()) == databases(directory, (), ONE) == {}
@@ -202,9 +202,9 @@ def test_a_restored_directory_without_any_root_slot_is_not_started(tmp_path: Pat
     plan = build_plan(directory, options(tmp_path), 3, 7600)
     (tmp_path / "module-2").mkdir()
     with pytest.raises(OperatorError, match="no module of eu-west-1 has its root secret"):
-        check_root_slots(plan)
+        check_root_secrets_exist(plan)
     (tmp_path / "module-2" / "root-slot-1").touch()
-    check_root_slots(plan)
+    check_root_secrets_exist(plan)
 
 
 def test_a_missing_archive_stops_no_service(tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> None:
@@ -234,7 +234,7 @@ def test_each_module_of_the_first_start_gets_its_device(tmp_path: Path) -> None:
     assert (plan.modules, [one.token for one in plan.devices]) == (3, ["0", "1", "2"])
     assert StartupPlan.from_argument(plan.to_argument()).devices[0].pin_file == str(tmp_path / "pin")
     completed(directory.path, "us-east-1")
-    write_device_file(directory.path / "module-1", plan.devices[0])
+    write_hsm_configuration(directory.path / "module-1", plan.devices[0])
     assert build_plan(directory, options(directory.path, devices=files), 3, 7600).devices == plan.devices
 
 

@@ -159,7 +159,7 @@ def test_processes_of_the_old_version_are_named(
 )
 def test_older_versions_refuse_the_data_directory_afterwards(data: Path, isolation: str, noted: int) -> None:
     """Those of ``keystead up`` alone: it would run without its coordinator. Production hosts have no such command."""
-    DataDirectory(data).complete_first_start(
+    DataDirectory(data).complete_initialization(
         Installation(account_id="123456789012", region="us-east-1", domain="ab" * 32)
     )
     write_endpoint(data, Endpoint("http://127.0.0.1:7600", "us-east-1", isolation=isolation))

@@ -19,12 +19,12 @@ from keystead.admin.backup.archive import (
     MANIFEST_FILE,
     Manifest,
     ManifestEntry,
-    describe_file,
+    build_manifest_entry,
     unpack_archive,
     write_archive,
 )
 from keystead.admin.backup.commands import (
-    find_losses,
+    find_data_lost_by_restore,
     inspect_backup,
     preview_restore,
     restore_backup,
@@ -61,7 +61,7 @@ def made(folder: Path, **changes: object) -> Manifest:
         version=1,
         domain_keys=[],
         root_slots=False,
-        files=[describe_file(path, source / path) for path in CONTENTS],
+        files=[build_manifest_entry(path, source / path) for path in CONTENTS],
     )
     manifest = msgspec.structs.replace(manifest, **changes)
     write_archive(folder / "backup.tar", manifest, source)
@@ -130,7 +130,7 @@ def test_no_path_leads_out_of_the_directory(tmp_path: Path) -> None:
     outside.write_bytes(b"g" * 100)
     manifest = made(tmp_path)
     (tmp_path / "backup.tar").unlink()
-    hostile = describe_file("../outside", outside)
+    hostile = build_manifest_entry("../outside", outside)
     write_archive(tmp_path / "backup.tar", msgspec.structs.replace(manifest, files=[hostile]), tmp_path / "source")
     outside.unlink()
     with pytest.raises(OperatorError, match="points outside"):
@@ -169,7 +169,7 @@ def test_a_backup_is_not_compared_with_another_domain(tmp_path: Path) -> None:
     """A directory whose documents prove nothing of the backup's domain is refused."""
     manifest = made(tmp_path)
     with pytest.raises(OperatorError, match="failed verification"):
-        find_losses(manifest, tmp_path / "source")
+        find_data_lost_by_restore(manifest, tmp_path / "source")
 
 
 @pytest.fixture
@@ -186,7 +186,7 @@ def founded(tmp_path: Path, domain: MemorySlotDomain) -> Path:
     publish_genesis(HostDisk(data / "domain", public=True), domain.genesis)
     upgrade(data / "repository.sqlite")
     decided = Installation(account_id="123456789012", region="us-east-1", domain=domain.state.domain.hex())
-    DataDirectory(data).complete_first_start(decided)
+    DataDirectory(data).complete_initialization(decided)
     (data / "module-1").mkdir()
     return data
 
@@ -297,7 +297,7 @@ def test_what_a_shredded_key_left_behind_is_in_no_backups_way(rotated: Rotated, 
     both = sorted((rotated.newest.hex(), rotated.former.hex()))
     write_archive(tmp_path / "older", msgspec.structs.replace(manifest, domain_keys=both), tmp_path / "unpacked")
     older = inspect_backup(tmp_path / "older").manifest
-    assert find_losses(older, rotated.data) == []
+    assert find_data_lost_by_restore(older, rotated.data) == []
 
 
 def test_a_domain_key_rotation_loses_no_keys_in_a_restore(rotated: Rotated, tmp_path: Path) -> None:
@@ -346,7 +346,7 @@ def test_a_backup_in_which_the_domain_changed_is_copied_again(
 def test_what_rests_under_a_domain_key_that_is_being_added_is_in_a_backup(rotated: Rotated, tmp_path: Path) -> None:
     """Members that have it seal under it, while another is waited for."""
     token = rotated.domain.propose(AddDomainKey())
-    DomainDocuments(rotated.disk).begin(token)
+    DomainDocuments(rotated.disk).publish_pending_token(token)
     rotated.domain.install(token)
     coming = rotated.domain.state.newest_key_id
     rotated.keep("key", coming, coming)
@@ -403,11 +403,11 @@ def test_a_backup_that_says_another_version_than_it_proves_is_not_restored(data:
 def test_a_backup_is_compared_with_what_followed_it(data: Path, tmp_path: Path) -> None:
     """Not with an older copy; and if a domain key that it needs is gone from there, it must not bring it back."""
     manifest, _ = create_backup(data, tmp_path / "keystead.backup", root_slots=False)
-    assert find_losses(manifest, data) == []
+    assert find_data_lost_by_restore(manifest, data) == []
     with pytest.raises(OperatorError, match="older than the backup"):
-        find_losses(msgspec.structs.replace(manifest, version=1), data)
+        find_data_lost_by_restore(msgspec.structs.replace(manifest, version=1), data)
     with pytest.raises(OperatorError, match="dropped since: dddddddddddddddd"):
-        find_losses(msgspec.structs.replace(manifest, domain_keys=["dd" * 32]), data)
+        find_data_lost_by_restore(msgspec.structs.replace(manifest, domain_keys=["dd" * 32]), data)
 
 
 def test_an_analysed_database_is_still_ours(data: Path, tmp_path: Path) -> None:

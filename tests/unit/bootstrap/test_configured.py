@@ -9,7 +9,7 @@ import pytest
 from keystead.bootstrap.runtime.service_config import (
     CONFIGURATION_POLL_INTERVAL_SECONDS,
     IDENTITY_STORE_POLL_INTERVAL_SECONDS,
-    make_address_updater,
+    create_module_address_updater,
     parse_tcp_address,
     watch_certificate,
     watch_identity_store,
@@ -37,7 +37,7 @@ def test_modules_are_read_again_and_a_wrong_file_is_complained_of_once(tmp_path:
     path = tmp_path / "authentication.toml"
     used: list[tuple[list[str], list[str]]] = []
     pool = SimpleNamespace(set_addresses=lambda modules, remote: used.append((modules, remote)))
-    use = make_address_updater({Region("us-east-1"): pool})
+    use = create_module_address_updater({Region("us-east-1"): pool})
     complaints: list[str] = []
 
     async def story() -> None:

@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from keystead.bootstrap import database_clone
-from keystead.services.database.former_data import list_copies
+from keystead.services.database.former_data import list_old_data_directories
 from tests.postgresql import find_program_directory
 
 
@@ -28,7 +28,7 @@ def clone_from_nowhere(data: Path) -> int:
 
 
 def read_copies(data: Path) -> list[str]:
-    return [(copy.path / "keys").read_text() for copy in list_copies(data.with_name("former-data"))]
+    return [(copy.path / "keys").read_text() for copy in list_old_data_directories(data.with_name("former-data"))]
 
 
 def test_data_is_set_aside_once_although_the_primary_does_not_answer(data: Path) -> None:

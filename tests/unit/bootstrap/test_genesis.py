@@ -5,12 +5,12 @@ from collections.abc import Awaitable, Callable
 
 import pytest
 
-from keystead.bootstrap.supervisor.first_start import FoundingOperator, create_domain, propose_first_domain_key
+from keystead.bootstrap.supervisor.first_start import InitialOperator, create_domain, propose_first_domain_key
 from keystead.core.domain import genesis
 from keystead.core.domain.change_request import AddDomainKey
 from keystead.core.domain.quorum import OperatorThreshold, QuorumRules
 from keystead.core.domain.state import Permission
-from keystead.core.domain.succession import verify_successor
+from keystead.core.domain.succession import verify_next_token
 from keystead.errors import NotPinned
 from keystead.identifiers import DomainId
 from keystead.primitives.openssh import OperatorKey
@@ -40,7 +40,7 @@ class Blank:
         self.supervisor = SimProcess("supervisor", loop)
         self.dice = SeededRandomness(1, "founders")
         self.founders = tuple(
-            FoundingOperator(name, OperatorKey.generate(self.dice, name), permissions)
+            InitialOperator(name, OperatorKey.generate(self.dice, name), permissions)
             for name, permissions in PERMISSIONS.items()
         )
         self.clients = {
@@ -111,7 +111,7 @@ def test_the_first_key_is_asked_for_as_every_later_change() -> None:
         state = genesis.verify_genesis(encoded)
         clock = blank.domain.clock
         token = await propose_first_domain_key(blank.clients["module-2"], encoded, blank.founders, clock, blank.dice)
-        successor = verify_successor(state, state.domain, token, clock.now())
+        successor = verify_next_token(state, state.domain, token, clock.now())
         assert successor.request.change == AddDomainKey()
         assert len(successor.state.domain_keys) == 1
         assert [host.module.membership.installed_domain.state.version for host in blank.domain.hosts] == [0, 0]

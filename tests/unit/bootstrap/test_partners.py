@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from keystead.bootstrap.runtime.trust_anchors import (
-    PARTNER_POLL_INTERVAL_SECONDS,
+    PARTNER_DOMAIN_POLL_INTERVAL_SECONDS,
     PartnerDomains,
     watch_partner_domains,
 )
@@ -43,17 +43,17 @@ def test_a_partner_is_known_as_new_as_its_documents(tmp_path: Path, domain: Modu
     domain.publish(disk, 0)
     domain.publish(disk, 1)
     partners = PartnerDomains(written(tmp_path, domain.state.domain.hex()))
-    assert partners.state(FAR) is None
-    assert not partners.excludes(NEAR)  # not read yet
+    assert partners.get_domain_state(FAR) is None
+    assert not partners.is_region_untrusted(NEAR)  # not read yet
     partners.refresh()
-    first = partners.state(FAR)
+    first = partners.get_domain_state(FAR)
     assert first is not None
     assert (first.domain, first.version) == (domain.state.domain, 1)
     domain.publish(disk, 2)
     partners.refresh()
-    assert partners.state(FAR) == domain.state
-    assert partners.state(NEAR) is None
-    assert [partners.excludes(one) for one in (NEAR, FAR)] == [True, False]
+    assert partners.get_domain_state(FAR) == domain.state
+    assert partners.get_domain_state(NEAR) is None
+    assert [partners.is_region_untrusted(one) for one in (NEAR, FAR)] == [True, False]
 
 
 def test_another_domain_than_the_pinned_one_is_no_partner(tmp_path: Path, domain: ModuleDomain) -> None:
@@ -62,8 +62,8 @@ def test_another_domain_than_the_pinned_one_is_no_partner(tmp_path: Path, domain
     partners = PartnerDomains(written(tmp_path, bytes(32).hex()))
     with pytest.raises(OperatorError, match="does not contain a valid chain of tokens"):
         partners.refresh()
-    assert partners.state(FAR) is None
-    assert not partners.excludes(NEAR)
+    assert partners.get_domain_state(FAR) is None
+    assert not partners.is_region_untrusted(NEAR)
 
 
 def test_a_module_without_partners_goes_on_and_what_is_wrong_is_told_once(tmp_path: Path) -> None:
@@ -79,7 +79,7 @@ def test_a_module_without_partners_goes_on_and_what_is_wrong_is_told_once(tmp_pa
         following = asyncio.create_task(watch_partner_domains(PartnerDomains(tmp_path / "none.toml"), complain))
         wrong = asyncio.create_task(watch_partner_domains(PartnerDomains(written(tmp_path, "no id")), complain))
         await told.wait()
-        await asyncio.sleep(2 * PARTNER_POLL_INTERVAL_SECONDS)
+        await asyncio.sleep(2 * PARTNER_DOMAIN_POLL_INTERVAL_SECONDS)
         following.cancel()
         wrong.cancel()
 

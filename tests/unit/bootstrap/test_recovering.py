@@ -16,18 +16,18 @@ from keystead.admin.recovery.commands import (
     begin_recovery,
     choose_passphrase,
     create_modules,
-    list_admitted_modules,
+    list_modules_added_by_recovery,
     read_passphrases,
     select_recovery_member,
 )
 from keystead.admin.recovery.member import RecoveryMember, create_member, open_member
 from keystead.core.domain.change_request import (
-    APPROVED_CODEC,
+    APPROVED_REQUEST_CODEC,
     AddDomainKey,
     AddMember,
     DomainChange,
     RecoverDomain,
-    RenewHolder,
+    RenewSealingKey,
 )
 from keystead.core.domain.state import Member, MemberRole
 from keystead.core.protocols.module_session.messages import UNSOLICITED_CALL_NUMBER, encode_reply
@@ -71,7 +71,9 @@ class Place:
         promises = self.domain.promises(token)
         self.domain.install(token)
         givers = [host.module.identity.id for host in self.domain.hosts]
-        self.documents.publish(self.domain.state.version, token, dict(zip(givers, promises, strict=True)))
+        self.documents.publish_installed_token(
+            self.domain.state.version, token, dict(zip(givers, promises, strict=True))
+        )
 
     def listed(self, member: RecoveryMember, role: MemberRole) -> Member:
         """Return the member as a request lists it."""
@@ -103,7 +105,7 @@ def test_it_follows_whatever_happened_while_it_was_away(place: Place) -> None:
     place.change(AddDomainKey())
     place.change(AddDomainKey())
     with open_member(place.medium, place.view, passphrase()) as member:
-        assert member.create_offer().offer
+        assert member.propose_sealing_key().offer
     with (
         pytest.raises(ForbiddenError, match="passphrase is wrong"),
         open_member(place.medium, place.view, passphrase("another")),
@@ -115,10 +117,10 @@ def test_an_older_copy_of_the_medium_takes_over_nothing(place: Place, tmp_path: 
     """After a renewal only the medium with the new sealing key can continue."""
     shutil.copytree(place.medium, tmp_path / "copy")
     with open_member(place.medium, place.view, passphrase()) as member:
-        offer = member.create_offer().offer
-    place.change(RenewHolder(offer))
+        offer = member.propose_sealing_key().offer
+    place.change(RenewSealingKey(offer))
     with open_member(place.medium, place.view, passphrase()) as member:
-        assert member.attest_destruction().attestation
+        assert member.confirm_sealing_key_destruction().attestation
     with pytest.raises(ForbiddenError, match="older copy"), open_member(tmp_path / "copy", place.view, passphrase()):
         pass
 
@@ -137,7 +139,7 @@ def test_older_documents_than_it_has_seen_are_refused(place: Place, tmp_path: Pa
 def test_a_token_without_its_promises_is_not_followed(place: Place) -> None:
     """Write access to the documents is not enough to lead the member to a token that no other member promised."""
     view = place.view
-    place.documents.publish(place.domain.state.version + 1, place.domain.propose(AddDomainKey()), {})
+    place.documents.publish_installed_token(place.domain.state.version + 1, place.domain.propose(AddDomainKey()), {})
     with pytest.raises(ForbiddenError, match="cannot install"), open_member(place.medium, view, passphrase()):
         pass
 
@@ -153,19 +155,19 @@ class Interrupted(DomainDocuments):
         super().__init__(place.disk)
         self.when = when
 
-    def begin(self, token: bytes) -> None:
+    def publish_pending_token(self, token: bytes) -> None:
         """Store a token, or fail."""
         if self.when == "before the token is kept":
             raise Taken
-        super().begin(token)
+        super().publish_pending_token(token)
         if self.when == "after the token is kept":
             raise Taken
 
-    def publish(self, version: int, token: bytes, promises: Mapping[ModuleId, bytes]) -> None:
+    def publish_installed_token(self, version: int, token: bytes, promises: Mapping[ModuleId, bytes]) -> None:
         """Publish a token, or fail."""
         if self.when == "before it is published":
             raise Taken
-        super().publish(version, token, promises)
+        super().publish_installed_token(version, token, promises)
         raise Taken
 
 
@@ -175,14 +177,14 @@ def test_an_interrupted_recovery_goes_on(place: Place, when: str) -> None:
     added = [host.member for host in ModuleDomain(2, seed=7).hosts]
     members = (msgspec.structs.replace(place.member, role=MemberRole.ACTIVE), *added)
     request = RecoverDomain(tuple(sorted(members, key=lambda one: one.id)))
-    approved = APPROVED_CODEC.decode(place.domain.approved(request))
+    approved = APPROVED_REQUEST_CODEC.decode(place.domain.approved(request))
     version = place.domain.state.version
     with pytest.raises(Taken), open_member(place.medium, place.view, passphrase()) as member:
         member.install_request(approved, Interrupted(place, when))
     with open_member(place.medium, place.view, passphrase()) as member:
         if when == "before it is published":  # already promised
             with pytest.raises(PromiseBroken):
-                member.install_request(APPROVED_CODEC.decode(place.domain.approved(request)), place.documents)
+                member.install_request(APPROVED_REQUEST_CODEC.decode(place.domain.approved(request)), place.documents)
         if when:
             assert member.install_request(approved, place.documents) == version + 1
     assert place.view.state.version == version + 1
@@ -221,7 +223,7 @@ def test_requests_take_what_a_member_said_from_a_file(place: Place, tmp_path: Pa
     peers = LocalServicesClient(tmp_path)
     assert peers.fetch_member(f"file:{said}", "recovery").id == place.member.id
     with pytest.raises(FormatError):
-        peers.fetch_offer(f"file:{said}")
+        peers.fetch_proposed_sealing_key(f"file:{said}")
 
 
 def test_who_takes_over_is_named_where_there_is_a_choice(place: Place) -> None:
@@ -247,12 +249,14 @@ def test_new_modules_are_made_once_and_must_be_here(place: Place, tmp_path: Path
     members = tuple(
         sorted((msgspec.structs.replace(place.member, role=MemberRole.ACTIVE), *made_here), key=lambda one: one.id)
     )
-    approved = APPROVED_CODEC.decode(place.domain.approved(RecoverDomain(members)))
-    assert list_admitted_modules(data, state, approved) == ["module-3", "module-4"]
+    approved = APPROVED_REQUEST_CODEC.decode(place.domain.approved(RecoverDomain(members)))
+    assert list_modules_added_by_recovery(data, state, approved) == ["module-3", "module-4"]
     with pytest.raises(NotFoundError, match="there is no module-3"):
-        list_admitted_modules(tmp_path, state, approved)
+        list_modules_added_by_recovery(tmp_path, state, approved)
     with pytest.raises(ForbiddenError, match="not a recovery"):
-        list_admitted_modules(data, state, APPROVED_CODEC.decode(place.domain.approved(AddDomainKey())))
+        list_modules_added_by_recovery(
+            data, state, APPROVED_REQUEST_CODEC.decode(place.domain.approved(AddDomainKey()))
+        )
 
 
 OPTIONS = RequestOptions(output=Path("request"), lifetime_ms=60, sign_with=(), as_json=False)
@@ -264,7 +268,7 @@ def region(place: Place, tmp_path: Path) -> Path:
     region = tmp_path / "data" / "regions" / "us-east-1"
     shutil.copytree(tmp_path / "domain", region / "domain")
     decided = Installation(account_id="123456789012", region="us-east-1", domain=place.domain.state.domain.hex())
-    DataDirectory(region).complete_first_start(decided)
+    DataDirectory(region).complete_initialization(decided)
     return region
 
 

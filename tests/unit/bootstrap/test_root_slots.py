@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from keystead.bootstrap.security_module import open_root_slot
+from keystead.bootstrap.security_module import open_root_secret_storage
 from keystead.core.domain.state import RootSecretStorageKind
 from keystead.core.protocols import device
 from keystead.errors import OperatorError, UsageError
@@ -14,7 +14,7 @@ from keystead.host.config.schema import ModuleConfiguration
 from keystead.host.system import HostClock, HostDisk
 from keystead.primitives.randomness import SystemRandomness
 from keystead.services.security_module.event_log import EventLog
-from keystead.services.security_module.state.root_slot import RootSlot
+from keystead.services.security_module.state.root_slot import RootSecretStorage
 from keystead.services.security_module.state.store import open_state_store
 from tests.simulators.devices import add_length_prefix, serve_responses
 from tests.simulators.modules import LogLines
@@ -64,10 +64,10 @@ def configured(folder: Path, name: str, **more: str) -> ModuleConfiguration:
 
 def slot(
     folder: Path, name: str, lines: LogLines | None = None, /, **more: str
-) -> AbstractAsyncContextManager[RootSlot]:
+) -> AbstractAsyncContextManager[RootSecretStorage]:
     """Return a module's root slot, which also keeps the secrets of others."""
     event_log = EventLog(lines or LogLines(), HostClock())
-    return open_root_slot(configured(folder, name, **more), HostDisk(folder / name), DICE, event_log)
+    return open_root_secret_storage(configured(folder, name, **more), HostDisk(folder / name), DICE, event_log)
 
 
 def test_modules_that_begin_together_keep_each_other_s_secrets(tmp_path: Path) -> None:

@@ -17,7 +17,7 @@ from tests.simulators.simulated_host import SettableClock
 
 
 async def _report() -> MonitoringReport:
-    return MonitoringReport("", (metrics.CONNECTIONS.sample(3),))
+    return MonitoringReport("", (metrics.HTTP_CONNECTIONS_METRIC.sample(3),))
 
 
 def free_port() -> int:

@@ -79,4 +79,4 @@ def test_a_primary_on_a_full_disk_hands_over_only_to_a_synchronous_standby_with_
     standings: tuple[Any, Any], free_bytes: dict[str, int], *, hands_over: bool
 ) -> None:
     disks = {host: DiskStatus(free, 0) for host, free in free_bytes.items()}
-    assert database_health.should_hand_over("a", dict(zip("ab", standings, strict=True)), disks) == hands_over
+    assert database_health.should_switch_primary("a", dict(zip("ab", standings, strict=True)), disks) == hands_over

@@ -5,10 +5,10 @@ from collections.abc import Callable
 import pytest
 
 from keystead.core.database_hosts import (
-    AcceptedHost,
     EtcdMember,
     MembershipChange,
-    accept_introduction,
+    VerifiedDatabaseHost,
+    accept_host_announcement,
     format_member_name,
     format_member_url,
     list_trusted_hosts,
@@ -23,9 +23,9 @@ A, B, C = map(SimulatedHost, ("host-a", "host-b", "host-c"))
 ALL, WITHOUT_C = make_domain_state(A, B, C), make_domain_state(A, B)
 
 
-def host(one: SimulatedHost) -> AcceptedHost:
+def host(one: SimulatedHost) -> VerifiedDatabaseHost:
     """Return a host as others accept it."""
-    return accept_introduction(one.signed(), one.name, ALL, ())
+    return accept_host_announcement(one.signed(), one.name, ALL, ())
 
 
 def member(one: SimulatedHost, *, has_run: bool = True, is_learner: bool = False) -> EtcdMember:
@@ -40,7 +40,7 @@ def certificate(user: str, of: SimulatedHost = B) -> bytes:
 
 
 def test_a_host_of_the_domain_is_accepted() -> None:
-    assert accept_introduction(B.signed(), "host-b", ALL, [A.introduction]).introduction == B.introduction
+    assert accept_host_announcement(B.signed(), "host-b", ALL, [A.introduction]).introduction == B.introduction
 
 
 FORGERIES: dict[str, Callable[[], bytes]] = {
@@ -68,12 +68,12 @@ FORGERIES: dict[str, Callable[[], bytes]] = {
 @pytest.mark.parametrize("name", FORGERIES)
 def test_a_false_introduction_is_refused(name: str) -> None:
     with pytest.raises(Refusal):
-        accept_introduction(FORGERIES[name](), "host-b", ALL, [A.introduction])
+        accept_host_announcement(FORGERIES[name](), "host-b", ALL, [A.introduction])
 
 
 def test_a_host_without_a_link_in_the_domain_is_refused() -> None:
     with pytest.raises(Refusal):
-        accept_introduction(B.signed(name="host-d"), "host-d", ALL, ())
+        accept_host_announcement(B.signed(name="host-d"), "host-d", ALL, ())
 
 
 def test_a_host_is_added_while_it_answers_and_one_after_the_other() -> None:

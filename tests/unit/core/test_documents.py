@@ -11,7 +11,7 @@ from keystead.core.domain import change_request
 from keystead.errors import FormatError
 
 DEPTH = 40
-HEAD = cbor2.dumps(change_request.DOCUMENT_PURPOSE) + cbor2.dumps(1) + cbor2.dumps(bytes(32)) * 2
+HEAD = cbor2.dumps(change_request.DOCUMENT_PURPOSE_LABEL) + cbor2.dumps(1) + cbor2.dumps(bytes(32)) * 2
 TAIL = cbor2.dumps(1) + cbor2.dumps(bytes(16))
 
 
@@ -50,7 +50,7 @@ def test_a_document_is_bound_to_purpose_and_version(head: list[object]) -> None:
 
 def test_the_number_of_parts_is_limited(monkeypatch: pytest.MonkeyPatch) -> None:
     """Four million empty lists in 4 MB would keep a module busy for seconds."""
-    monkeypatch.setattr(cbor, "MAX_CBOR_READS", 100)
+    monkeypatch.setattr(cbor, "MAX_READ_CALLS_PER_CBOR_DOCUMENT", 100)
     assert cbor.load_cbor(cbor2.dumps([[]] * 90), "a list") == [[]] * 90
     with pytest.raises(FormatError):
         cbor.load_cbor(cbor2.dumps([[]] * 110), "a list")

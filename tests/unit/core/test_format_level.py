@@ -8,7 +8,7 @@ from keystead.core.format_level import (
     VERSION_BY_LEVEL,
     PermittedFormatLevel,
     get_first_revision,
-    get_revision_level,
+    get_level_of_schema_revision,
 )
 from keystead.errors import NeedsHigherLevel, NotReady
 
@@ -18,14 +18,14 @@ from keystead.errors import NeedsHigherLevel, NotReady
 )
 def test_the_oldest_usable_revision_has_the_level(revision: str, level: int) -> None:
     """Version 0.1.0 knows the revisions up to 0006, 0.2.0 those up to 0008, 0.3.0 those up to 0009."""
-    assert get_revision_level(revision) == level
+    assert get_level_of_schema_revision(revision) == level
 
 
 def test_every_level_has_a_version_and_a_first_revision() -> None:
     """Commands name the version, and raising the level needs the revision."""
     assert list(VERSION_BY_LEVEL) == list(range(MIN_SUPPORTED_FORMAT_LEVEL, MAX_SUPPORTED_FORMAT_LEVEL + 1))
     assert [
-        get_revision_level(get_first_revision(level))
+        get_level_of_schema_revision(get_first_revision(level))
         for level in VERSION_BY_LEVEL
         if level > MIN_SUPPORTED_FORMAT_LEVEL
     ] == list(VERSION_BY_LEVEL)[1:]

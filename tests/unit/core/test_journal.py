@@ -30,7 +30,7 @@ def test_an_epoch_advances_even_if_the_clock_is_behind():
 
 def test_large_rewraps_are_split_without_losing_a_key():
     keys = [KeyChange(f"k{number}", "a", "r", b"", bytes(journal.MAX_BATCH_BYTES // 2), b"D") for number in range(5)]
-    parts = [journal.CHANGE_CODEC.decode(content).keys for content in journal.encode_rewraps(keys)]
+    parts = [journal.CHANGE_CODEC.decode(content).keys for content in journal.encode_rewrapped_key_changes(keys)]
     assert parts == [tuple(keys[:2]), tuple(keys[2:4]), tuple(keys[4:])]
 
 

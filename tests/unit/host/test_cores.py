@@ -58,7 +58,11 @@ def test_a_container_sees_its_quota_at_the_root(tmp_path: Path) -> None:
 def test_two_cores_have_one_of_each_service_and_more_have_more() -> None:
     """Modules are at least two, so that one can be restarted, and never more than changes of a domain bear."""
     found = {
-        count: (cores.count_front_ends(count), cores.count_authentication_services(count), cores.count_modules(count))
+        count: (
+            cores.compute_front_end_count(count),
+            cores.compute_authentication_service_count(count),
+            cores.compute_module_count(count),
+        )
         for count in (1, 2, 3, 4, 6, 8, 16, 64)
     }
     assert found == {

@@ -13,7 +13,7 @@ from keystead.host.data_directory import (
     DataDirectory,
     Installation,
     check_account_and_regions,
-    find_top_directory,
+    find_main_data_directory,
     list_region_directories,
 )
 from keystead.host.service_names import KEY_STORES, STORAGE, locate_operator_key
@@ -90,7 +90,7 @@ def test_the_first_start_is_complete_once_recorded(tmp_path: Path) -> None:
     """The choices can be read after the first start, and not before."""
     directory = prepared(tmp_path)
     assert directory.read_installation() is None
-    directory.complete_first_start(DECIDED)
+    directory.complete_initialization(DECIDED)
     assert directory.read_installation() == DECIDED
 
 
@@ -99,13 +99,13 @@ def test_what_an_interrupted_first_start_left_is_removed(tmp_path: Path) -> None
     directory = prepared(tmp_path)
     os.close(directory.lock())
     for _ in range(2):
-        directory.begin_first_start()
+        directory.begin_initialization()
         assert sorted(entry.name for entry in directory.path.iterdir()) == ["installation.toml.new", "lock"]
         for module in ("module-1", "module-12"):
             (directory.path / module).mkdir()
             (directory.path / module / "identity").write_text("")
         (directory.path / "repository.sqlite").write_text("")
-    directory.complete_first_start(DECIDED)
+    directory.complete_initialization(DECIDED)
     assert not (directory.path / "installation.toml.new").exists()
 
 
@@ -117,7 +117,7 @@ def test_everything_that_a_first_start_may_make_is_removed(tmp_path: Path) -> No
         for place in (first, further):
             region = DataDirectory(directory.path / place.directory)
             region.prepare()
-            region.begin_first_start()
+            region.begin_initialization()
             for role in (KEY_STORES, STORAGE):
                 load_or_create_operator_key(region.path / locate_operator_key(role), role, SeededRandomness(0, "key"))
 
@@ -125,12 +125,12 @@ def test_everything_that_a_first_start_may_make_is_removed(tmp_path: Path) -> No
 def test_a_region_with_keys_is_no_remainder_of_a_first_start(tmp_path: Path) -> None:
     """A region that was restored after an interrupted first start is kept."""
     directory = prepared(tmp_path)
-    directory.begin_first_start()
+    directory.begin_initialization()
     restored = DataDirectory(directory.path / list_region_directories(("eu-central-1", "us-east-1"))[1].directory)
     restored.prepare()
-    restored.complete_first_start(DECIDED)
+    restored.complete_initialization(DECIDED)
     with pytest.raises(OperatorError, match="regions"):
-        directory.begin_first_start()
+        directory.begin_initialization()
     assert restored.read_installation() == DECIDED
 
 
@@ -141,30 +141,30 @@ def test_a_directory_of_something_else_is_left_alone(tmp_path: Path, stranger: s
     (directory.path / stranger).mkdir()
     for _ in range(2):
         with pytest.raises(OperatorError, match=stranger):
-            directory.begin_first_start()
+            directory.begin_initialization()
     assert (directory.path / stranger).is_dir()
 
 
 def test_a_stranger_beside_an_interrupted_first_start_is_left_alone(tmp_path: Path) -> None:
     """Neither the foreign file nor anything else is removed."""
     directory = prepared(tmp_path)
-    directory.begin_first_start()
+    directory.begin_initialization()
     (directory.path / "module-1").mkdir()
     (directory.path / "thesis.tex").write_text("")
     with pytest.raises(OperatorError, match=r"thesis\.tex"):
-        directory.begin_first_start()
+        directory.begin_initialization()
     assert (directory.path / "module-1").is_dir()
 
 
 def test_keys_without_the_record_of_their_first_start_are_left_alone(tmp_path: Path) -> None:
     """If only the record of the first start is lost, the keys stay, and the error says what to restore."""
     directory = prepared(tmp_path)
-    directory.begin_first_start()
+    directory.begin_initialization()
     (directory.path / "repository.sqlite").write_text("keys")
-    directory.complete_first_start(DECIDED)
+    directory.complete_initialization(DECIDED)
     (directory.path / "installation.toml").unlink()
     with pytest.raises(OperatorError, match=r"restore installation\.toml"):
-        directory.begin_first_start()
+        directory.begin_initialization()
     assert (directory.path / "repository.sqlite").read_text() == "keys"
 
 
@@ -195,9 +195,9 @@ def test_further_regions_are_those_that_are_complete(tmp_path: Path) -> None:
     for place in others:
         region = DataDirectory(directory.path / place.directory)
         region.prepare()
-        region.begin_first_start()
+        region.begin_initialization()
         if place.region != "ap-south-1":
-            region.complete_first_start(DECIDED)
+            region.complete_initialization(DECIDED)
     assert directory.list_additional_regions() == ("eu-west-1", "us-east-1")
 
 
@@ -206,12 +206,12 @@ def test_a_region_is_served_from_the_directory_that_it_is_in(tmp_path: Path, mon
     region = tmp_path / list_region_directories(("eu-central-1", "us-east-1"))[1].directory
     region.mkdir(parents=True)
     monkeypatch.chdir(region.parent)
-    assert find_top_directory(Path("us-east-1")) == find_top_directory(region) == tmp_path
-    assert find_top_directory(tmp_path) == tmp_path
+    assert find_main_data_directory(Path("us-east-1")) == find_main_data_directory(region) == tmp_path
+    assert find_main_data_directory(tmp_path) == tmp_path
 
 
 def test_the_data_of_a_newer_version_is_refused(tmp_path: Path) -> None:
     """Its coordinator would not start, and the other roles would go on without it."""
-    DataDirectory(tmp_path).complete_first_start(replace(DECIDED, format_level=MAX_SUPPORTED_FORMAT_LEVEL + 1))
+    DataDirectory(tmp_path).complete_initialization(replace(DECIDED, format_level=MAX_SUPPORTED_FORMAT_LEVEL + 1))
     with pytest.raises(ForbiddenError, match="a newer version"):
         DataDirectory(tmp_path).read_installation()

@@ -51,7 +51,7 @@ def folder_of(user: int, group: int, mode: int) -> os.stat_result:
 )
 def test_who_can_replace_what_is_in_a_folder(user: int, group: int, mode: int, objection: str) -> None:
     """The owner can, and whoever may write to the folder, unless its sticky bit is set."""
-    assert TRUSTED.explain_risk(folder_of(user, group, mode)) == objection
+    assert TRUSTED.explain_why_unsafe(folder_of(user, group, mode)) == objection
 
 
 def test_a_folder_is_as_safe_as_those_above_it(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -7,13 +7,13 @@ import msgspec
 import pytest
 
 from keystead.host.config.other_hosts import (
-    LINK_HOSTS_FILE,
+    DISCOVERED_HOSTS_FILE,
     PeerHost,
     PeerHostAddresses,
     add_other_hosts,
     exclude_hosts,
     load_with_other_hosts,
-    read_hosts_from_link,
+    read_discovered_hosts,
 )
 from keystead.host.config.production import ProductionSettings, build_configurations
 from keystead.host.config.schema import LinkPeer
@@ -87,10 +87,10 @@ def test_a_host_without_others_needs_no_file(tmp_path: Path) -> None:
 
 def test_nobody_keeps_roles_waiting_with_the_list_of_hosts(tmp_path: Path) -> None:
     """The coordinator and the link can write where every role reads it."""
-    os.mkfifo(tmp_path / LINK_HOSTS_FILE)
-    assert read_hosts_from_link(tmp_path) is None
-    writing = os.open(tmp_path / LINK_HOSTS_FILE, os.O_RDWR)
-    assert read_hosts_from_link(tmp_path) is None
+    os.mkfifo(tmp_path / DISCOVERED_HOSTS_FILE)
+    assert read_discovered_hosts(tmp_path) is None
+    writing = os.open(tmp_path / DISCOVERED_HOSTS_FILE, os.O_RDWR)
+    assert read_discovered_hosts(tmp_path) is None
     os.close(writing)
 
 

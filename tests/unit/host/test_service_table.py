@@ -41,11 +41,11 @@ def test_no_two_users_or_groups_share_an_id() -> None:
 
 def test_a_repeated_first_start_removes_the_state_of_every_service(tmp_path: Path) -> None:
     directory = DataDirectory(tmp_path)
-    directory.begin_first_start()
+    directory.begin_initialization()
     for service in SINGLE_INSTANCE_SERVICES:
         if service.has_state:
             (tmp_path / service.name).mkdir()
-    directory.begin_first_start()
+    directory.begin_initialization()
     assert not any(path.is_dir() for path in tmp_path.iterdir())
 
 

@@ -50,7 +50,7 @@ def write_all(plan: StartupPlan, database: str | None = None) -> dict[str, Any]:
     for name in served.modules:
         Path(name).mkdir(exist_ok=True)
     Path("module-1", HSM_CONFIG_FILE).write_text('library = "a"\ntoken = "b"\npin_file = "c"\ndomain_keys = true\n')
-    Path("module-2", schema.SLOT_NAME_FILE).touch()
+    Path("module-2", schema.ROOT_SECRET_ID_FILE).touch()
     for name in served.modules:
         prepare_module(name, plan, served.location)
     prepare_coordinator(served)

@@ -140,17 +140,17 @@ def test_a_directory_is_held_by_one_process(tmp_path: Path) -> None:
     """A second process is refused while the first one lives, whichever started the other."""
     program = (
         "import sys\nfrom pathlib import Path\nfrom keystead.host.system import HostDisk\n"
-        "disk = HostDisk(Path(sys.argv[1]))\ndisk.hold()\nprint('held', flush=True)\nsys.stdin.read()\n"
+        "disk = HostDisk(Path(sys.argv[1]))\ndisk.lock()\nprint('held', flush=True)\nsys.stdin.read()\n"
     )
     arguments = [sys.executable, "-c", program, str(tmp_path)]
     with subprocess.Popen(arguments, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as first:
         assert first.stdout is not None
         assert first.stdout.readline() == b"held\n"
         with pytest.raises(OperatorError, match="in use"):
-            HostDisk(tmp_path).hold()
+            HostDisk(tmp_path).lock()
         first.kill()
         first.wait()
-    HostDisk(tmp_path).hold()
+    HostDisk(tmp_path).lock()
 
 
 def test_the_clock_counts_milliseconds() -> None:
@@ -170,21 +170,21 @@ def test_work_shows_in_what_a_process_demands() -> None:
 def test_a_log_grows_from_file_to_file(tmp_path: Path) -> None:
     """Appended data can be read at once. Room that is left is released when the file is closed."""
     log = HostLog(tmp_path / "log")
-    assert log.newest() == 0
-    log.begin(1, b"one")
+    assert log.get_newest_file_number() == 0
+    log.start_file(1, b"one")
     log.append(b", two")
     assert log.read(1).rstrip(b"\0") == b"one, two"
     assert len(log.read(1)) > 1024 * 1024
-    log.begin(2, b"three")
+    log.start_file(2, b"three")
     log.close()
     again = HostLog(tmp_path / "log")
-    assert (again.newest(), again.read(1), again.read(2)) == (2, b"one, two", b"three")
+    assert (again.get_newest_file_number(), again.read(1), again.read(2)) == (2, b"one, two", b"three")
 
 
 def test_what_is_longer_than_the_room_is_appended(tmp_path: Path) -> None:
     """Data of any size can be appended."""
     log = HostLog(tmp_path)
-    log.begin(1, b"")
+    log.start_file(1, b"")
     pieces = [bytes((number,)) * size for number, size in enumerate((1, 1024 * 1024 + 1, 5, 3 * 1024 * 1024), 1)]
     for piece in pieces:
         log.append(piece)
@@ -195,16 +195,16 @@ def test_what_is_longer_than_the_room_is_appended(tmp_path: Path) -> None:
 def test_a_log_without_room_takes_nothing(tmp_path: Path) -> None:
     """After space is freed, a new file is started, without the data that did not fit."""
     log = HostLog(tmp_path)
-    log.begin(1, b"one")
+    log.start_file(1, b"one")
     log.append(b", two")
     size = (tmp_path / "1.log").stat().st_size
     with files_up_to(size):
         with pytest.raises(NotWrittenDown, match="File too large"):
             log.append(bytes(size))
         with pytest.raises(NotWrittenDown):
-            log.begin(2, bytes(size))
+            log.start_file(2, bytes(size))
     assert [(file.name, file.read_bytes()) for file in tmp_path.iterdir()] == [("1.log", b"one, two")]
-    log.begin(2, b"three")
+    log.start_file(2, b"three")
     log.close()
     assert log.read(2) == b"three"
 
@@ -212,7 +212,7 @@ def test_a_log_without_room_takes_nothing(tmp_path: Path) -> None:
 def test_what_a_broken_disk_may_have_is_cut_off(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The result of a failed sync is unknown: it is not repeated, and the next file continues without that data."""
     log = HostLog(tmp_path)
-    log.begin(1, b"one")
+    log.start_file(1, b"one")
     write = os.pwrite
 
     def fail(*arguments: Any) -> None:
@@ -223,7 +223,7 @@ def test_what_a_broken_disk_may_have_is_cut_off(tmp_path: Path, monkeypatch: pyt
         broken.setattr(os, "pwrite", fail)
         with pytest.raises(NotWrittenDown, match="broken"):
             log.append(b", two")
-    log.begin(2, b"three")
+    log.start_file(2, b"three")
     assert log.read(1) == b"one"
 
 
@@ -236,7 +236,7 @@ def test_what_is_appended_is_synced(tmp_path: Path, monkeypatch: pytest.MonkeyPa
         return write(descriptor, content, offset)
 
     monkeypatch.setattr(os, "pwrite", seen)
-    log.begin(1, b"one")
+    log.start_file(1, b"one")
     log.append(b", two")
     log.close_without_truncating()
     log.resume_at(1, len(b"one, two"))
@@ -258,9 +258,9 @@ def test_nobody_keeps_a_reader_waiting_with_a_pipe(tmp_path: Path) -> None:
 def test_a_lock_that_was_refused_leaves_the_one_that_is_held(tmp_path: Path) -> None:
     """Two tasks of the authentication service try to lock one disk, and the second gives up."""
     disk = HostDisk(tmp_path)
-    disk.hold()
+    disk.lock()
     with pytest.raises(OperatorError, match="is in use"):
-        disk.hold()
-    disk.release()
-    disk.hold()
-    disk.release()
+        disk.lock()
+    disk.unlock()
+    disk.lock()
+    disk.unlock()

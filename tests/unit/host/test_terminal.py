@@ -48,8 +48,8 @@ def test_who_reads_no_further_halts_nothing() -> None:
 def test_closed_files_are_not_replaced_by_others(tmp_path: Path) -> None:
     """Messages never go into files that the process opened itself."""
     program = (
-        "from keystead.host.terminal import try_print_lines, open_standard_files, try_print_message\n"
-        "open_standard_files()\n"
+        "from keystead.host.terminal import try_print_lines, reopen_closed_standard_streams, try_print_message\n"
+        "reopen_closed_standard_streams()\n"
         f"opened = [open({str(tmp_path)!r} + '/' + name, 'wb') for name in 'ab']\n"
         "try_print_lines('ready')\n"
         "try_print_message('a role ended')\n"

@@ -72,7 +72,7 @@ def submitted(modules, key_stores):
 
     async def whole():
         requests = KeyStoreRelay(modules, key_stores)
-        return await requests.complete(ITEM, b"voucher", await requests.submit(ITEM, b"voucher"))
+        return await requests.relay_until_done(ITEM, b"voucher", await requests.submit(ITEM, b"voucher"))
 
     return asyncio.run(whole())
 

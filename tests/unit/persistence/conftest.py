@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from keystead.core.domain_key_rotation.repository import RemainingKeysReader, RewrapWriter, RotationRepository
-from keystead.core.keys.repository import DomainKeyFence, KeyReader, KeyWriter
+from keystead.core.keys.repository import DomainKeyWriteFence, KeyReader, KeyWriter
 from keystead.persistence.database import Database
 from keystead.persistence.engine import open_database, upgrade
 from keystead.persistence.key_reader import SqlKeyReader
@@ -32,7 +32,7 @@ class Ports:
 
     reader: KeyReader
     writer: KeyWriter
-    fence: DomainKeyFence
+    fence: DomainKeyWriteFence
     resting: RemainingKeysReader
     rewrap: RewrapWriter
     rotations: RotationRepository

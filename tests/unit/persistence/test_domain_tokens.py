@@ -79,8 +79,8 @@ def test_accepted_tokens_are_returned_in_order_with_their_progress(tokens: Token
     async def scenario() -> None:
         await tokens.save_submission(submission(SECOND, 2, FIRST))
         await tokens.save_submission(submission(FIRST, 1, GENESIS))
-        await tokens.save_promise(FIRST, ONE, b"promise")
-        await tokens.save_promise(FIRST, ONE, b"promise")
+        await tokens.save_install_promise(FIRST, ONE, b"promise")
+        await tokens.save_install_promise(FIRST, ONE, b"promise")
         await tokens.save_installation(FIRST, OTHER, 5)
         await tokens.save_installation(FIRST, OTHER, 6)
         await tokens.set_stage(FIRST, InstallationStage.SPREADING)
@@ -144,7 +144,7 @@ def test_another_process_reads_the_tokens(repository: str) -> None:
     async def scenario() -> None:
         async with open_database_context(repository) as database:
             await SqlTokenRepository(database).save_submission(submission(FIRST, 1, GENESIS))
-            await SqlTokenRepository(database).save_promise(FIRST, ONE, b"promise")
+            await SqlTokenRepository(database).save_install_promise(FIRST, ONE, b"promise")
         async with open_database_context(repository) as database:
             (stored,) = await SqlTokenRepository(database).list_accepted()
         assert dict(stored.promises) == {ONE: b"promise"}
@@ -157,16 +157,16 @@ def test_an_abandoned_token_can_be_replaced(tokens: TokenRepository) -> None:
 
     async def scenario() -> None:
         await tokens.save_submission(submission(FIRST, 1, GENESIS))
-        await tokens.save_abandonment(FIRST, b"one request")
-        await tokens.save_release(FIRST, ONE, b"release")
-        await tokens.save_abandonment(FIRST, b"one request")
+        await tokens.save_abandonment_request(FIRST, b"one request")
+        await tokens.save_abandon_confirmation(FIRST, ONE, b"release")
+        await tokens.save_abandonment_request(FIRST, b"one request")
         (kept,) = await tokens.list_accepted()
         assert (kept.stage, dict(kept.releases)) == (InstallationStage.ABANDONING, {ONE: b"release"})
-        await tokens.save_abandonment(FIRST, b"another")
+        await tokens.save_abandonment_request(FIRST, b"another")
         (kept,) = await tokens.list_accepted()
         assert (kept.abandonment, dict(kept.releases)) == (b"another", {})
-        await tokens.save_release(FIRST, OTHER, b"release for another")
-        await tokens.save_release(FIRST, OTHER, b"again")
+        await tokens.save_abandon_confirmation(FIRST, OTHER, b"release for another")
+        await tokens.save_abandon_confirmation(FIRST, OTHER, b"again")
         await tokens.mark_abandoned(FIRST)
         await tokens.save_submission(submission(RIVAL, 1, GENESIS))
         (buried,) = await tokens.list_abandoned()
@@ -184,7 +184,7 @@ def test_an_installed_token_stays_installed(tokens: TokenRepository) -> None:
         await tokens.save_submission(submission(FIRST, 1, GENESIS))
         await tokens.set_stage(FIRST, InstallationStage.INSTALLED)
         await tokens.set_stage(FIRST, InstallationStage.SPREADING)
-        await tokens.save_abandonment(FIRST, b"request")
+        await tokens.save_abandonment_request(FIRST, b"request")
         (kept,) = await tokens.list_accepted()
         assert kept.stage is InstallationStage.INSTALLED
 
@@ -200,7 +200,7 @@ def test_only_the_rest_of_the_same_first_start_is_removed(repository: str) -> No
             tokens = SqlTokenRepository(database)
             await SqlDomainKeyFence(database).allow_writes(DomainKeyId(b"k" * 16), 1)
             await tokens.save_submission(submission(FIRST, 1, GENESIS))
-            await tokens.save_promise(FIRST, ONE, b"promise")
+            await tokens.save_install_promise(FIRST, ONE, b"promise")
             for founded in (None, DomainId(RIVAL)):
                 assert not await is_database_unused(database, founded)
             assert [token.promises for token in await tokens.list_accepted()] == [{ONE: b"promise"}]

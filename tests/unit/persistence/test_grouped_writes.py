@@ -73,7 +73,7 @@ def test_a_work_that_fails_or_is_abandoned_harms_no_other() -> None:
         abandoned.cancel()
         results = await asyncio.gather(*works, return_exceptions=True)
         assert [str(result) for result in results] == ["a is done", "b", "c is done"]
-        await database.writes.finish()
+        await database.writes.wait_for_pending_writes()
         assert await database.start("e") == "e is done"
 
     asyncio.run(script())

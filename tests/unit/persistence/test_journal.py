@@ -8,7 +8,7 @@ import pytest
 
 from keystead.core import journal
 from keystead.core.domain import change_request
-from keystead.core.keys.record import KeyTransaction, TokenChange
+from keystead.core.keys.record import KeyTokenChange, KeyTransaction
 from keystead.errors import ChangesStopped, ConflictError, InstallationDenied, KeyRolledBack, RepositoryUnavailable
 from keystead.persistence import copying, engine, lost_changes
 from keystead.persistence.journal import SqlJournal
@@ -79,7 +79,7 @@ class Cluster:
         change = KeyTransaction((next_head(head, stored.head, key_id=key_id, **fields),))
         await self.ports.writer.apply(change, revokes_access=revokes_access)
 
-    async def snapshot(self, tables=copying.TABLES):
+    async def snapshot(self, tables=copying.TABLES_IN_COPY_ORDER):
         return {table: sorted(map(tuple, await self.database.fetch(f"SELECT * FROM {table}"))) for table in tables}  # noqa: S608
 
     async def roll_back(self, snapshot):
@@ -408,7 +408,7 @@ def test_recovery_restores_exactly_the_state_after_concurrent_random_changes(run
             key_id = dice.choice(keys)
             stored = await cluster.ports.reader.get_record(key_id)
             holder = await cluster.ports.reader.resolve_alias(new_key().account, new_key().region, NAME)
-            token = TokenChange(dice.randint(1, 3), OLD, dice.randbytes(8))
+            token = KeyTokenChange(dice.randint(1, 3), OLD, dice.randbytes(8))
             changed = (
                 new_key(key_id)
                 if stored is None

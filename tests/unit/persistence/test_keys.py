@@ -9,7 +9,7 @@ import pytest
 
 from keystead.core.domain_key_rotation.repository import RemainingKeyCounts
 from keystead.core.keys.attachments import KeyGrant, encode_grants
-from keystead.core.keys.kmip import format_name_entry, format_object_entry
+from keystead.core.keys.kmip import format_name_index_entry, format_owner_index_entry
 from keystead.core.keys.record import (
     ALIASES_ATTACHMENT,
     GRANTS_ATTACHMENT,
@@ -19,8 +19,8 @@ from keystead.core.keys.record import (
     AliasChange,
     KeyChange,
     KeyRecord,
+    KeyTokenChange,
     KeyTransaction,
-    TokenChange,
 )
 from keystead.errors import ConflictError, DuplicateError, FencedError, QuotaExceeded
 from keystead.identifiers import AccountId, AliasName, DomainKeyId, KeyId, Region
@@ -59,7 +59,7 @@ def new_key(key_id: KeyId = KEY, domain_key: DomainKeyId = OLD, **changes: Any) 
         "replaces": b"",
         "head": b"head 1 of " + key_id.encode(),
         "head_domain_key": domain_key,
-        "tokens": (TokenChange(1, domain_key, b"token 1"),),
+        "tokens": (KeyTokenChange(1, domain_key, b"token 1"),),
         "attachments": {POLICY_ATTACHMENT: b"{}", ALIASES_ATTACHMENT: b"[]"},
     }
     return KeyChange(**(fields | changes))
@@ -128,7 +128,7 @@ def test_a_change_replaces_what_it_names_and_keeps_the_rest(ports: Any) -> None:
     async def script(ports: Any) -> None:
         first = new_key()
         await ports.writer.apply(KeyTransaction((first,)))
-        tokens = (TokenChange(1, NEW, b"token 1 again"), TokenChange(2, NEW, b"token 2"))
+        tokens = (KeyTokenChange(1, NEW, b"token 1 again"), KeyTokenChange(2, NEW, b"token 2"))
         await ports.writer.apply(
             KeyTransaction(
                 (
@@ -154,12 +154,12 @@ def test_tokens_are_removed_by_version(ports: Any) -> None:
     """Also that of what waits to become a version, at 0; what is not there need not be."""
 
     async def script(ports: Any) -> None:
-        tokens = tuple(TokenChange(version, OLD, b"token %d" % version) for version in (0, 1, 2))
+        tokens = tuple(KeyTokenChange(version, OLD, b"token %d" % version) for version in (0, 1, 2))
         first = new_key(tokens=tokens)
         await ports.writer.apply(KeyTransaction((first,)))
         assert (await ports.reader.get_record(KEY)).tokens == {0: b"token 0", 1: b"token 1", 2: b"token 2"}
-        second = next_head(b"head 2", first.head, removed=(0, 1, 3), tokens=(TokenChange(3, OLD, b"token 3"),))
-        with_three = next_head(b"head 3", b"head 2", tokens=(TokenChange(3, OLD, b"token 3"),))
+        second = next_head(b"head 2", first.head, removed=(0, 1, 3), tokens=(KeyTokenChange(3, OLD, b"token 3"),))
+        with_three = next_head(b"head 3", b"head 2", tokens=(KeyTokenChange(3, OLD, b"token 3"),))
         await ports.writer.apply(KeyTransaction((second,)))
         assert await ports.reader.get_record(KEY) == KeyRecord(b"head 2", {2: b"token 2"}, first.attachments)
         await ports.writer.apply(KeyTransaction((with_three,)))
@@ -246,11 +246,11 @@ def test_a_name_moves_and_goes(ports: Any) -> None:
 FENCED: dict[str, KeyChange] = {
     "a head under a fenced domain key": next_head(b"head 2", new_key().head, head_domain_key=OLD),
     "a token under a fenced domain key": next_head(
-        b"head 2", new_key().head, head_domain_key=NEW, tokens=(TokenChange(2, OLD, b"token 2"),)
+        b"head 2", new_key().head, head_domain_key=NEW, tokens=(KeyTokenChange(2, OLD, b"token 2"),)
     ),
     "a head under an unknown domain key": next_head(b"head 2", new_key().head, head_domain_key=UNKNOWN),
     "a token under an unknown domain key": next_head(
-        b"head 2", new_key().head, head_domain_key=NEW, tokens=(TokenChange(2, UNKNOWN, b"token 2"),)
+        b"head 2", new_key().head, head_domain_key=NEW, tokens=(KeyTokenChange(2, UNKNOWN, b"token 2"),)
     ),
     "a new key under a fenced domain key": new_key(OTHER),
 }
@@ -281,7 +281,7 @@ def test_a_record_that_rests_behind_the_fence_can_be_moved_in_front_of_it(ports:
         await ports.writer.apply(KeyTransaction((new_key(),)))
         await ports.fence.block_writes(OLD)
         rewrapped = next_head(
-            b"head 2", new_key().head, head_domain_key=NEW, tokens=(TokenChange(1, NEW, b"resealed"),)
+            b"head 2", new_key().head, head_domain_key=NEW, tokens=(KeyTokenChange(1, NEW, b"resealed"),)
         )
         await ports.writer.apply(KeyTransaction((rewrapped,)))
         assert (await ports.reader.get_record(KEY)).tokens == {1: b"resealed"}
@@ -377,8 +377,8 @@ def test_kmip_objects_are_listed_by_owner_and_not_as_aliases(ports: Any) -> None
     async def script(ports: Any) -> None:
         for key_id, owners in ((KEY, ("nas", "nas2")), (OTHER, ("nas",))):
             entries = [
-                *(format_object_entry(owner, key_id) for owner in owners),
-                format_name_entry("nas", key_id.encode()),
+                *(format_owner_index_entry(owner, key_id) for owner in owners),
+                format_name_index_entry("nas", key_id.encode()),
             ]
             key = new_key(key_id, attachments={KMIP_ATTRIBUTES_ATTACHMENT: b"attributes", KMIP_VALUE_ATTACHMENT: b"v"})
             await ports.writer.apply(KeyTransaction((key,), tuple(pointing(entry, key_id, None) for entry in entries)))
@@ -516,7 +516,7 @@ def test_a_change_of_a_removed_key_is_a_conflict(ports: Any) -> None:
         first = new_key()
         await ports.writer.apply(KeyTransaction((first,)))
         await ports.writer.remove(KEY, first.head)
-        changed = next_head(b"head 2", first.head, tokens=(TokenChange(2, OLD, b"token 2"),))
+        changed = next_head(b"head 2", first.head, tokens=(KeyTokenChange(2, OLD, b"token 2"),))
         with pytest.raises(ConflictError):
             await ports.writer.apply(KeyTransaction((changed,)))
         assert await ports.reader.get_record(KEY) is None

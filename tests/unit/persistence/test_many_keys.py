@@ -9,11 +9,11 @@ from typing import Any, TypeAlias
 
 import pytest
 
-from keystead.core.keys.record import POLICY_ATTACHMENT, KeyChange, KeyTransaction, TokenChange
+from keystead.core.keys.record import POLICY_ATTACHMENT, KeyChange, KeyTokenChange, KeyTransaction
 from keystead.identifiers import AccountId, DomainKeyId, KeyId, Region
 from keystead.persistence import key_reader, key_writer, rewrapping
 from keystead.persistence.database import Transaction
-from keystead.persistence.engine import is_url, open_database_context, upgrade
+from keystead.persistence.engine import is_postgresql_url, open_database_context, upgrade
 from keystead.persistence.key_writer import SqlDomainKeyFence, SqlKeyWriter
 from keystead.persistence.postgresql import connect, translate_statement
 from keystead.persistence.sqlite import connect_to_write
@@ -61,16 +61,19 @@ STATEMENTS: dict[str, tuple[str, Callable[[str], Values]]] = {
     "find pending replication": (key_reader.SELECT_PENDING_REPLICATION_PAGE, lambda place: (place, PAGE)),
     "list keys to rewrap": (rewrapping.SELECT_KEYS_PAGE, lambda place: (OLD, place, PAGE, OLD, place, PAGE, PAGE)),
     "count keys to rewrap": (
-        rewrapping.COUNT_REMAINING_KEYS_SQL,
+        rewrapping.COUNT_KEYS_TO_REWRAP_SQL,
         lambda place: (OLD, place, PAGE, OLD, place, PAGE, PAGE),
     ),
     "count keys left behind": (rewrapping.COUNT_KEYS_SKIPPED_BY_REWRAP_SQL, lambda place: (OLD, place, PAGE)),
     "store rewrapped metadata": (
-        rewrapping.build_metadata_update(2),
+        rewrapping.build_metadata_update_sql(2),
         lambda place: (b"head", bytes(32), NEW, place, ACCOUNTS[0], REGION, bytes(32)) * 2,
     ),
     "find rewrapped metadata": (rewrapping.build_replaced_keys_query(2), lambda place: (place, bytes(32)) * 2),
-    "store rewrapped tokens": (rewrapping.build_token_update(2), lambda place: (NEW, b"token", place, 1, b"token") * 2),
+    "store rewrapped tokens": (
+        rewrapping.build_key_token_update_sql(2),
+        lambda place: (NEW, b"token", place, 1, b"token") * 2,
+    ),
     "add a key": (
         key_writer.INSERT_KEY_SQL,
         lambda place: (f"{place}-new", ACCOUNTS[0], REGION, b"head", bytes(32), NEW, 0),
@@ -98,7 +101,7 @@ def repository(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPath
     asyncio.run(_add_originals(name))
     seed(name, KEYS)
     asyncio.run(_add_more(name))
-    if is_url(name):
+    if is_postgresql_url(name):
         asyncio.run(_analyze(name))
     return name
 
@@ -107,7 +110,7 @@ async def _add_originals(repository: str) -> None:
     async with open_database_context(repository) as database:
         for domain_key in (OLD, NEW):
             await SqlDomainKeyFence(database).allow_writes(domain_key, 1)
-        token = TokenChange(1, OLD, b"token")
+        token = KeyTokenChange(1, OLD, b"token")
         originals = [
             KeyChange(KeyId(f"{place}"), account, REGION, b"", b"head", OLD, (token,), {POLICY_ATTACHMENT: b"{}"})
             for place, account in enumerate(ACCOUNTS)
@@ -133,7 +136,7 @@ async def _analyze(url: str) -> None:
 
 def rows_read(repository: str, statement: str, values: Values) -> int:
     """Run a statement, undo it, and return how many rows it passed; on SQLite, how many instructions it took."""
-    if is_url(repository):
+    if is_postgresql_url(repository):
         return asyncio.run(_rows(repository, statement, values))
     steps = 0
 

@@ -28,7 +28,7 @@ from keystead.persistence.engine import (
     upgrade,
 )
 from keystead.persistence.key_reader import SqlKeyReader
-from keystead.persistence.key_writer import SqlDomainKeyFence, SqlKeyWriter, require_writable
+from keystead.persistence.key_writer import SqlDomainKeyFence, SqlKeyWriter, require_writable_domain_key
 from tests.acceptance.service_processes import find_free_port
 from tests.postgresql import PostgresqlServer, running_server
 
@@ -74,7 +74,7 @@ def test_the_fence_closes_after_the_writes_that_passed_it(url: str) -> None:
     has_passed, may_end = asyncio.Event(), asyncio.Event()
 
     async def slow(transaction: Transaction) -> None:
-        await require_writable(OLD, transaction)
+        await require_writable_domain_key(OLD, transaction)
         has_passed.set()
         await may_end.wait()
 
@@ -424,7 +424,7 @@ def test_only_one_request_waits_for_connections_to_a_lost_host(url: str, monkeyp
 def test_a_write_counts_once_if_its_server_vanishes_after_the_commit(url: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """The connection has expired by then, so the pool closes it, which times out."""
     monkeypatch.setattr(postgresql, "STATEMENT_TIMEOUT_SECONDS", 1.0)
-    commit, frozen = postgresql._Writer._commit, []  # noqa: SLF001
+    commit, frozen = postgresql._NumberedTransactionRunner._commit, []  # noqa: SLF001
 
     async def script() -> None:
         async with open_database_context(url) as one:
@@ -437,7 +437,7 @@ def test_a_write_counts_once_if_its_server_vanishes_after_the_commit(url: str, m
                     await one.reconnect(url)
 
             await one.write(lambda transaction: transaction.execute(ADD, (OLD,)))
-            monkeypatch.setattr(postgresql._Writer, "_commit", commit_and_freeze)  # noqa: SLF001
+            monkeypatch.setattr(postgresql._NumberedTransactionRunner, "_commit", commit_and_freeze)  # noqa: SLF001
             try:
                 await one.write(lambda transaction: transaction.execute(TOUCH, (OLD,)))
             finally:

@@ -25,7 +25,7 @@ from keystead.persistence.shared_store import IDENTITY_STORE_NAME, fetch_sealed_
 from keystead.primitives.digest import sha256
 from keystead.primitives.randomness import SystemRandomness
 from keystead.services.authentication.audit_trail import ChangeRecorder
-from keystead.services.authentication.changes import lock_for_reinstating
+from keystead.services.authentication.changes import lock_for_restoring_old_version
 from tests.simulators.identity_trail import AUDIT_EVENT, KEY, change_identity_store, read_host_audit_trail
 from tests.simulators.simulated_host import DEFAULT_TIME_MS
 
@@ -85,12 +85,14 @@ def test_a_register_whose_key_is_lost_can_be_replaced(repository, hosts):
         names(left, repository)
     with (
         open_identity_trail(left, KEY, left) as trail,
-        lock_for_reinstating(HostDisk(left), SystemRandomness(), repository, ChangeRecorder(trail, AUDIT_EVENT)) as (
+        lock_for_restoring_old_version(
+            HostDisk(left), SystemRandomness(), repository, ChangeRecorder(trail, AUDIT_EVENT)
+        ) as (
             credentials,
             known,
         ),
     ):
-        credentials.reinstate(credentials.current, known, DEFAULT_TIME_MS)
+        credentials.restore_old_version(credentials.current, known, DEFAULT_TIME_MS)
     assert names(left, repository) == []
     with pytest.raises(UnknownSealingKey):  # it is newer than what the lost host had
         names(lost, repository)

@@ -17,7 +17,7 @@ from keystead.core.domain_key_rotation.repository import (
     TotalDomainKeyUsage,
 )
 from keystead.core.domain_key_rotation.rotation import Rotation, RotationCause, RotationStage
-from keystead.core.keys.record import KeyChange, KeyTransaction, TokenChange
+from keystead.core.keys.record import KeyChange, KeyTokenChange, KeyTransaction
 from keystead.core.protocols.module_session.rewrapping import DomainKeyUsage, WrappedKeyRecord
 from keystead.errors import ConflictError, FencedError
 from keystead.identifiers import DomainKeyId, KeyId, ModuleId
@@ -25,15 +25,15 @@ from keystead.persistence import rewrapping
 from keystead.persistence.key_writer import SqlDomainKeyFence
 from keystead.persistence.rewrapping import (
     COUNT_KEYS_SKIPPED_BY_REWRAP_SQL,
-    COUNT_REMAINING_KEYS_SQL,
-    KEYS_PER_STATEMENT,
-    SELECT_IDS_BY_METADATA_DOMAIN_KEY,
-    SELECT_IDS_BY_TOKEN_DOMAIN_KEY,
+    COUNT_KEYS_TO_REWRAP_SQL,
+    KEYS_PER_SQL_STATEMENT,
     SELECT_KEYS_PAGE,
+    SELECT_KEYS_WITH_MATERIAL_TO_REWRAP,
+    SELECT_KEYS_WITH_METADATA_TO_REWRAP,
     SqlRewrapWriter,
-    build_metadata_update,
+    build_key_token_update_sql,
+    build_metadata_update_sql,
     build_replaced_keys_query,
-    build_token_update,
 )
 from keystead.persistence.sqlite import SqliteDatabase, WriteQueue, connect_to_read
 from tests.unit.persistence.test_keys import ACCOUNT, KEY, NEW, OLD, OTHER, REGION, new_key, next_head
@@ -62,7 +62,7 @@ def run(ports: Any, script: Script) -> None:
 def moved(listed: KeyToRewrap, *, left_behind: bool = False) -> RewrapOutcome:
     """A listed key after rewrapping by a module."""
     head = b"new " + listed.resting.head
-    tokens = () if left_behind else tuple(TokenChange(n, NEW, b"new " + t) for n, t in listed.resting.tokens.items())
+    tokens = () if left_behind else tuple(KeyTokenChange(n, NEW, b"new " + t) for n, t in listed.resting.tokens.items())
     replaces = sha256(listed.resting.head).digest()
     return RewrapOutcome(listed, KeyChange(listed.key_id, ACCOUNT, REGION, replaces, head, NEW, tokens), left_behind)
 
@@ -144,12 +144,12 @@ def test_of_a_batch_of_any_size_exactly_those_are_replaced_that_are_as_they_were
     """Also where a batch takes several statements; what a customer changed meanwhile stays as he changed it."""
 
     async def script(ports: Any) -> None:
-        count = 2 * KEYS_PER_STATEMENT + 3
+        count = 2 * KEYS_PER_SQL_STATEMENT + 3
         keys = [new_key(KeyId(f"{number:08x}-1111-8111-8111-111111111111")) for number in range(count)]
         for key in keys:
             await ports.writer.apply(KeyTransaction((key,)))
         batch = [moved(one) for one in await ports.resting.list_keys_under_domain_key(OLD, FIRST, count)]
-        changed = [keys[0], keys[KEYS_PER_STATEMENT], keys[-1]]
+        changed = [keys[0], keys[KEYS_PER_SQL_STATEMENT], keys[-1]]
         for key in changed:
             await ports.writer.apply(KeyTransaction((replace(next_head(b"head 2", key.head), key_id=key.key_id),)))
         assert (await ports.rewrap.rewrap(1, batch, 7)).replaced == count - 3
@@ -334,14 +334,14 @@ def test_when_a_domain_key_was_added_is_known(ports: Any) -> None:
 @pytest.mark.parametrize(
     ("statement", "values"),
     [
-        (SELECT_IDS_BY_METADATA_DOMAIN_KEY, 3),
-        (SELECT_IDS_BY_TOKEN_DOMAIN_KEY, 3),
+        (SELECT_KEYS_WITH_METADATA_TO_REWRAP, 3),
+        (SELECT_KEYS_WITH_MATERIAL_TO_REWRAP, 3),
         (SELECT_KEYS_PAGE, 7),
-        (COUNT_REMAINING_KEYS_SQL, 7),
+        (COUNT_KEYS_TO_REWRAP_SQL, 7),
         (COUNT_KEYS_SKIPPED_BY_REWRAP_SQL, 3),
-        (build_metadata_update(2), 14),
+        (build_metadata_update_sql(2), 14),
         (build_replaced_keys_query(2), 4),
-        (build_token_update(2), 10),
+        (build_key_token_update_sql(2), 10),
     ],
 )
 def test_every_statement_of_a_rotation_is_served_by_an_index(database: Path, statement: str, values: int) -> None:

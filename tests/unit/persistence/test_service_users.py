@@ -36,7 +36,7 @@ def test_a_role_logs_in_as_its_own_user_once_the_agent_says_so(tmp_path: Path) -
     (tmp_path / "addresses").write_text("host-a:7602\n")
     url = f"postgresql://keystead@hosts/keystead?servers={tmp_path}/addresses&sslcert=/state/storage/database.pem"
     assert postgresql.list_server_urls(url)[0].startswith("postgresql://keystead@host-a:7602/")
-    (tmp_path / service_users.USERS_ACTIVE_MARKER_FILE).touch()
+    (tmp_path / service_users.SERVICE_USERS_ACTIVE_MARKER_FILE).touch()
     (server,) = postgresql.list_server_urls(url)
     assert server.startswith("postgresql://keystead_storage@host-a:7602/")
     assert server.count("users%2Fstorage.pem") == 2
@@ -57,10 +57,14 @@ def test_services_work_with_their_rights_and_cannot_destroy_keys() -> None:
         async with engine.open_database_context(f"{server.url()}&search_path=pg_catalog") as superuser:
             grants = PrivilegeManager(superuser)
             assert not await grants.has_grants()
-            assert [await grants.renew(), await grants.renew(), await grants.has_grants()] == [True, False, True]
+            assert [
+                await grants.grant_if_tables_changed(),
+                await grants.grant_if_tables_changed(),
+                await grants.has_grants(),
+            ] == [True, False, True]
             server.query("CREATE TABLE copy (LIKE aliases INCLUDING ALL); DROP TABLE aliases")
             server.query("ALTER TABLE copy RENAME TO aliases")
-            assert await grants.renew()
+            assert await grants.grant_if_tables_changed()
         async with log_in(server, "coordinator") as database:
             assert [tuple(row) for row in await database.fetch("SELECT CAST(current_user AS TEXT)")] == [("keystead",)]
             await SqlDomainKeyFence(database).allow_writes(OLD, 1)

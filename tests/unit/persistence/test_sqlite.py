@@ -14,7 +14,7 @@ from tempfile import TemporaryDirectory
 
 import pytest
 
-from keystead.core.keys.record import KeyChange, KeyTransaction, TokenChange
+from keystead.core.keys.record import KeyChange, KeyTokenChange, KeyTransaction
 from keystead.errors import RecordError, RepositoryUnavailable
 from keystead.identifiers import AccountId, AliasName, DomainKeyId, KeyId, Region
 from keystead.persistence import key_reader as sqlite_reading
@@ -44,7 +44,7 @@ ROTATION = [
 
 def key(head: bytes = b"head", token: bytes = b"token") -> KeyTransaction:
     """A change that adds one key."""
-    tokens = (TokenChange(1, DOMAIN_KEY, token),)
+    tokens = (KeyTokenChange(1, DOMAIN_KEY, token),)
     return KeyTransaction((KeyChange(KEY, ACCOUNT, REGION, b"", head, DOMAIN_KEY, tokens, {"aliases": b"[]"}),))
 
 

@@ -98,7 +98,7 @@ def test_errors_are_our_own() -> None:
         with pytest.raises(SignatureError):
             public_keys.verify(public, "ECDSA_SHA_256", "RAW", b"", b"")
         with pytest.raises(FormatError):
-            PrivateKey("ECC_NIST_P256", scalar.view).agree(b"no key")
+            PrivateKey("ECC_NIST_P256", scalar.view).derive_shared_secret(b"no key")
     with private_keys.generate("ML_KEM_768", Scripted()) as seed, pytest.raises(SealError):
         PrivateKey("ML_KEM_768", seed.view).decapsulate(b"short")
 
@@ -117,7 +117,7 @@ def test_moving_a_result_to_a_buffer_erases_it() -> None:
     assert move_to_buffer(result) == b"secret"
     assert result == bytes(6)
     assert move_to_buffer(b"x") == b"x"
-    with Secret.from_result(bytes(bytearray(b"another"))) as secret:
+    with Secret.from_library_bytes(bytes(bytearray(b"another"))) as secret:
         assert bytes(secret.view) == b"another"
 
 

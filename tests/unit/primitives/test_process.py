@@ -104,7 +104,7 @@ import resource, sys
 resource.setrlimit(resource.RLIMIT_MEMLOCK, (65536, 65536))
 from keystead.primitives import process_hardening as hardening
 status = hardening._read_proc_status()
-print(hardening._may_lock(status | {"CapEff": "0"}), hardening._may_lock(status | {"CapEff": hex(1 << 14)}))
+print(*[hardening._can_lock_unlimited_memory(status | {"CapEff": hex(mask)}) for mask in (0, 1 << 14)])
 """
 
 

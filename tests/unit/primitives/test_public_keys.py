@@ -15,9 +15,9 @@ from keystead.primitives.public_keys import (
     PKCS1_OID_PREFIX,
     PKCS8_PREFIX_PATTERN,
     SPKI_PREFIX_PATTERN,
-    has_algorithm,
+    has_algorithm_identifier,
 )
-from keystead.primitives.wrapping import validate_owner_key
+from keystead.primitives.wrapping import validate_suspension_public_key
 
 KEYS: dict[bytes, Any] = {
     EC_PUBLIC_KEY_OID: ec.generate_private_key(ec.SECP521R1()),
@@ -38,13 +38,17 @@ def test_the_algorithm_is_found_in_der(algorithm: bytes) -> None:
         (public, SPKI_PREFIX_PATTERN, PKCS8_PREFIX_PATTERN),
         (memoryview(private), PKCS8_PREFIX_PATTERN, SPKI_PREFIX_PATTERN),
     ):
-        assert [one for one in KEYS if has_algorithm(encoded, form, one)] == [algorithm]
-        assert not has_algorithm(encoded, other, algorithm)
-        assert not any(has_algorithm(encoded[:size], form, algorithm) for size in range(8))
+        assert [one for one in KEYS if has_algorithm_identifier(encoded, form, one)] == [algorithm]
+        assert not has_algorithm_identifier(encoded, other, algorithm)
+        assert not any(has_algorithm_identifier(encoded[:size], form, algorithm) for size in range(8))
 
 
 def test_keys_of_other_algorithms_are_not_parsed() -> None:
     """Wherever a public key comes from outside."""
-    for read in (PrivateKey("ECC_NIST_P256", bytes(31) + b"\x01").agree, load_recipient_key, validate_owner_key):
+    for read in (
+        PrivateKey("ECC_NIST_P256", bytes(31) + b"\x01").derive_shared_secret,
+        load_recipient_key,
+        validate_suspension_public_key,
+    ):
         with pytest.raises(FormatError, match="expected algorithm"):
             read(DIFFIE_HELLMAN)

@@ -81,10 +81,10 @@ async def work():
 with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
     runner.run(work())
 log = HostLog(folder / "log")
-log.begin(1, b"all ")
+log.start_file(1, b"all ")
 log.append(b"done")
 log.close()
-assert log.usage().free
+assert log.get_disk_usage().free
 print(log.read(1).decode())
 HostDisk(folder / "log").remove("1.log")
 """
@@ -124,7 +124,7 @@ libc, is_x86 = ctypes.CDLL(None), platform.machine() == "x86_64"
 assert harden_process(strict=False, confined=True).confined
 assert not is_x86 or libc.syscall(6, b"/", ctypes.create_string_buffer(256)) == 0  # lstat, which aarch64 lacks
 log = HostLog(Path(sys.argv[1]))
-log.begin(1, b"")
+log.start_file(1, b"")
 log.append(b"done")
 log.close()
 print(log.read(1).decode())

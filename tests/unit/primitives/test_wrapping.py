@@ -6,7 +6,7 @@ from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat,
 
 from keystead.errors import FormatError, SealError
 from keystead.primitives.randomness import SystemRandomness
-from keystead.primitives.wrapping import unwrap_for_owner, validate_owner_key, wrap_new_key
+from keystead.primitives.wrapping import generate_suspension_key, unwrap_suspension_key, validate_suspension_public_key
 from tests.simulators.fixed_rsa_keys import private_key, public_key
 
 
@@ -14,19 +14,19 @@ from tests.simulators.fixed_rsa_keys import private_key, public_key
 def test_the_owner_unwraps_the_key(spec: str) -> None:
     """Each wrapped key is a new one."""
     public = public_key("alice", spec)
-    (first, lock), (second, _) = (wrap_new_key(public, SystemRandomness()) for _ in range(2))
-    with unwrap_for_owner(private_key("alice", spec), lock, validate_owner_key(public)) as key:
+    (first, lock), (second, _) = (generate_suspension_key(public, SystemRandomness()) for _ in range(2))
+    with unwrap_suspension_key(private_key("alice", spec), lock, validate_suspension_public_key(public)) as key:
         assert key.equals(first)
         assert not key.equals(second)
 
 
 def test_another_private_key_has_its_own_error() -> None:
     """It is compared with the owner's public key before it is used."""
-    _, lock = wrap_new_key(public_key("bob"), SystemRandomness())
+    _, lock = generate_suspension_key(public_key("bob"), SystemRandomness())
     with pytest.raises(FormatError, match="does not belong"):
-        unwrap_for_owner(private_key("bob"), lock, validate_owner_key(public_key("alice")))
+        unwrap_suspension_key(private_key("bob"), lock, validate_suspension_public_key(public_key("alice")))
     with pytest.raises(SealError):
-        unwrap_for_owner(private_key("alice"), lock, validate_owner_key(public_key("alice")))
+        unwrap_suspension_key(private_key("alice"), lock, validate_suspension_public_key(public_key("alice")))
 
 
 def _of(modulus: int) -> bytes:
@@ -38,7 +38,7 @@ def _of(modulus: int) -> bytes:
 def test_invalid_moduli_are_refused(modulus: int) -> None:
     """The library encrypts with some of them, and fails for others."""
     with pytest.raises(FormatError, match="small factor"):
-        validate_owner_key(_of(modulus))
+        validate_suspension_public_key(_of(modulus))
 
 
 def test_public_keys_need_their_canonical_form() -> None:
@@ -54,4 +54,4 @@ def test_public_keys_need_their_canonical_form() -> None:
     )
     for other in (for_signatures, load_der_public_key(public).public_bytes(Encoding.DER, PublicFormat.PKCS1)):
         with pytest.raises(FormatError, match="SubjectPublicKeyInfo"):
-            validate_owner_key(other)
+            validate_suspension_public_key(other)

@@ -12,7 +12,7 @@ from keystead.errors import FormatError
 from keystead.host.system import HostDisk
 from keystead.persistence import service_users
 from keystead.primitives import pinned_certificates
-from keystead.services.database.client_certificates import ClientCertificates, ClientRecord, decode_record
+from keystead.services.database.client_certificates import ClientCertificates, HostCertificatesRecord, decode_record
 from keystead.services.database.files import DatabaseDirectories
 from tests.simulators.database_hosts import SimulatedHost
 
@@ -47,13 +47,16 @@ def test_the_shared_certificate_is_revoked_only_after_all_servers_admit_the_new_
     def run_rounds(*agents: ClientCertificates) -> None:
         for agent in agents * 5:
             asyncio.run(agent.synchronize(etcd, HOSTS))
-            agent.activate_if_admitted(HOSTS)
+            agent.activate_if_accepted_by_all_hosts(HOSTS)
 
     run_rounds(first)
-    assert not first.is_active()
+    assert not first.uses_per_service_certificates()
     assert A.client_certificate in first.list_trusted(HOSTS)
     run_rounds(first, second)
-    assert (first.is_active(), second.is_active()) == (True, False)  # the second host has no certificates
+    assert (first.uses_per_service_certificates(), second.uses_per_service_certificates()) == (
+        True,
+        False,
+    )  # the second host has no certificates
     for agent in (first, second, *start_agents(tmp_path)):
         assert agent.list_trusted(HOSTS) == [*issued, B.client_certificate]
         assert agent.list_revoked() == [A.signer.hex()]
@@ -70,6 +73,8 @@ def test_the_shared_certificate_is_revoked_only_after_all_servers_admit_the_new_
     ids=["superuser", "owner", "other host"],
 )
 def test_a_certificate_for_another_user_or_host_is_refused(organization: str, user: str) -> None:
-    record = ClientRecord({"storage": pinned_certificates.generate(organization, user)[0]}, [], is_shared_revoked=False)
+    record = HostCertificatesRecord(
+        {"storage": pinned_certificates.generate(organization, user)[0]}, [], is_shared_revoked=False
+    )
     with pytest.raises(FormatError):
         decode_record(msgspec.msgpack.encode(record), A)

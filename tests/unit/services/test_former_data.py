@@ -26,13 +26,13 @@ def test_copies_are_limited_by_age_number_and_size(ages_and_sizes: list[tuple[in
     copies = [
         OldDataDirectory(Path(str(n)), NOW_MS - days * DAY_MS, size) for n, (days, size) in enumerate(ages_and_sizes)
     ]
-    assert former_data.select_expired(copies, NOW_MS, disk_bytes=1000) == [copies[n] for n in removed]
+    assert former_data.select_expired_directories(copies, NOW_MS, disk_bytes=1000) == [copies[n] for n in removed]
 
 
 def test_a_copy_that_was_renamed_is_not_listed(tmp_path: Path) -> None:
-    name = former_data.format_name(NOW_MS)
+    name = former_data.format_old_data_directory_name(NOW_MS)
     for folder in (name, f"{name}-keep", "99999999T999999.000000Z"):
         (tmp_path / folder / "base").mkdir(parents=True)
         (tmp_path / folder / "base" / "1").write_bytes(b"abc")
-    assert former_data.list_copies(tmp_path) == [OldDataDirectory(tmp_path / name, NOW_MS, 3)]
-    assert former_data.list_copies(tmp_path / "missing") == []
+    assert former_data.list_old_data_directories(tmp_path) == [OldDataDirectory(tmp_path / name, NOW_MS, 3)]
+    assert former_data.list_old_data_directories(tmp_path / "missing") == []

@@ -12,7 +12,7 @@ import msgspec
 import pytest
 
 from keystead.core.database_health import ServerStatus
-from keystead.core.database_takeover import SKIPPED_TIMELINES, TakeoverVote
+from keystead.core.database_takeover import TIMELINES_SKIPPED_ON_PROMOTION, TakeoverVote
 from keystead.errors import PeerUnavailable
 from keystead.services.database.cluster_records import ClusterStateStore
 from keystead.services.database.etcd import EtcdKeyValue
@@ -238,7 +238,7 @@ def test_a_restarted_agent_keeps_the_fence_until_its_vote_is_withdrawn(cluster: 
 
 
 def test_the_successor_skips_timelines_that_no_standby_has_seen(cluster: Cluster) -> None:
-    placeholders = [f"{3 + number:08X}.history" for number in range(SKIPPED_TIMELINES)]
+    placeholders = [f"{3 + number:08X}.history" for number in range(TIMELINES_SKIPPED_ON_PROMOTION)]
     assert cluster.poll() == "b"
     assert not any(cluster.b.wal_directory.iterdir())  # PostgreSQL could not restart with a placeholder
     assert cluster.b.run_pre_promote() == placeholders
@@ -317,5 +317,8 @@ def test_a_position_must_be_the_same_at_two_polls(cluster: Cluster) -> None:
 def test_no_timeline_is_begun_twice(cluster: Cluster, key: str, value: object, highest: int) -> None:
     cluster.etcd.write(key, value)
     assert cluster.poll() == "b"
-    assert int(cluster.etcd.revisions[-1]["/keystead/takeover/timeline"].value) == highest + SKIPPED_TIMELINES + 1
-    assert cluster.b.run_pre_promote()[-1] == f"{highest + SKIPPED_TIMELINES:08X}.history"
+    assert (
+        int(cluster.etcd.revisions[-1]["/keystead/takeover/timeline"].value)
+        == highest + TIMELINES_SKIPPED_ON_PROMOTION + 1
+    )
+    assert cluster.b.run_pre_promote()[-1] == f"{highest + TIMELINES_SKIPPED_ON_PROMOTION:08X}.history"

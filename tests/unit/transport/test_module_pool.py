@@ -17,7 +17,7 @@ from keystead.core.protocols.module_session.work import (
     EncodedWorkItem,
     ResponseFrame,
     WorkItemResult,
-    encode_outcomes,
+    encode_response_frame,
 )
 from keystead.core.tokens.envelope import read_domain_key_id
 from keystead.errors import FormatError, PeerUnavailable, ServiceError
@@ -25,15 +25,15 @@ from keystead.identifiers import DomainKeyId
 from keystead.primitives.digest import sha256
 from keystead.transport.modules.module_pool import (
     FRAME_TIMEOUT_SECONDS,
-    INITIAL_PENALTY_SECONDS,
-    ITEM_TIMEOUT_SECONDS,
+    INITIAL_SLOW_MODULE_PENALTY_SECONDS,
     MAX_BATCHING_DELAY_SECONDS,
     MAX_FRAME_CONTENT_BYTES,
-    MAX_ITEM_ATTEMPTS,
+    MAX_WORK_ITEM_ATTEMPTS,
     PIPELINE_THRESHOLD_ITEMS,
     REMOTE_PROBE_INTERVAL_SECONDS,
-    SLOW_FRAME_SECONDS,
-    PendingItem,
+    SLOW_RESPONSE_THRESHOLD_SECONDS,
+    WORK_ITEM_TIMEOUT_SECONDS,
+    PendingWorkItem,
     decode_batch_outcomes,
 )
 from keystead.transport.replies import PendingReply
@@ -199,10 +199,10 @@ def test_items_that_are_large_together_travel_apart() -> None:
 
 def test_a_response_must_have_an_outcome_for_each_item() -> None:
     """Fewer outcomes than items are none at all: nobody is answered by a module that leaves some out."""
-    asked = [PendingItem(make_item(body), sha256(body.encode()), VOUCHER, None, 0) for body in "01"]
+    asked = [PendingWorkItem(make_item(body), sha256(body.encode()), VOUCHER, None, 0) for body in "01"]
     outcome = WorkItemResult(sha256(b"0"), "", None, b"0")
     with pytest.raises(FormatError):
-        decode_batch_outcomes(asked, encode_outcomes(ResponseFrame((outcome,))))
+        decode_batch_outcomes(asked, encode_response_frame(ResponseFrame((outcome,))))
 
 
 def test_an_operator_that_is_installed_later_is_served_then() -> None:
@@ -302,7 +302,7 @@ def test_nobody_waits_longer_than_the_deadline() -> None:
         begun = world.loop.time()
         with pytest.raises(PeerUnavailable):
             await world.pool.submit(make_item("lost"), VOUCHER)
-        assert ITEM_TIMEOUT_SECONDS <= world.loop.time() - begun < ITEM_TIMEOUT_SECONDS + 0.2
+        assert WORK_ITEM_TIMEOUT_SECONDS <= world.loop.time() - begun < WORK_ITEM_TIMEOUT_SECONDS + 0.2
 
     run_pool_scenario(story)
 
@@ -316,7 +316,7 @@ def test_the_deadline_holds_while_a_frame_is_under_way() -> None:
         begun = world.loop.time()
         with pytest.raises(PeerUnavailable):
             await world.pool.submit(make_item("swallowed"), VOUCHER)
-        assert world.loop.time() - begun < ITEM_TIMEOUT_SECONDS + 0.2
+        assert world.loop.time() - begun < WORK_ITEM_TIMEOUT_SECONDS + 0.2
 
     run_pool_scenario(story)
 
@@ -337,7 +337,7 @@ def test_an_item_that_brings_modules_down_is_given_up() -> None:
             module.execute = poisoned
         with pytest.raises(PeerUnavailable, match="no outcome after"):
             await world.pool.submit(make_item("poison"), VOUCHER)
-        assert attempts == MAX_ITEM_ATTEMPTS
+        assert attempts == MAX_WORK_ITEM_ATTEMPTS
         assert (await world.pool.submit(make_item("food"), VOUCHER)).body == b"food"
 
     run_pool_scenario(story)
@@ -552,7 +552,7 @@ def test_a_fleet_may_lose_every_module_and_get_them_back() -> None:
         world.pool.set_addresses([])
         assert world.pool.live_count == 0
         waiting = world.pool.submit(make_item("patient"), VOUCHER)
-        await asyncio.sleep(ITEM_TIMEOUT_SECONDS / 4)
+        await asyncio.sleep(WORK_ITEM_TIMEOUT_SECONDS / 4)
         world.pool.set_addresses(["module-2", "module-2"])
         assert (await waiting).body == b"patient"
         assert world.pool.live_count == 1
@@ -633,7 +633,7 @@ def test_modules_of_other_hosts_help_when_there_is_too_much_work() -> None:
     run_pool_scenario(story, remote=1)
 
 
-@pytest.mark.parametrize("silence", [3 * SLOW_FRAME_SECONDS, FRAME_TIMEOUT_SECONDS])
+@pytest.mark.parametrize("silence", [3 * SLOW_RESPONSE_THRESHOLD_SECONDS, FRAME_TIMEOUT_SECONDS])
 def test_a_module_that_was_slow_is_used_last_for_a_while(silence: float) -> None:
     """For longer each time, although it answers again at once, and even if the others are on another host."""
 
@@ -646,13 +646,17 @@ def test_a_module_that_was_slow_is_used_last_for_a_while(silence: float) -> None
             await asyncio.sleep(silence)
             world.processes[0].resume()
             assert (await late).body == b"late"
-            await asyncio.sleep(SLOW_FRAME_SECONDS)
+            await asyncio.sleep(SLOW_RESPONSE_THRESHOLD_SECONDS)
             assert world.pool.live_count == 2
             served(world)
             while served(world) != {"module-1"}:
                 await submit_alone(world, 1)
                 await asyncio.sleep(0.1)
-            pauses.append(round((world.loop.time() - begun - SLOW_FRAME_SECONDS) / INITIAL_PENALTY_SECONDS))
+            pauses.append(
+                round(
+                    (world.loop.time() - begun - SLOW_RESPONSE_THRESHOLD_SECONDS) / INITIAL_SLOW_MODULE_PENALTY_SECONDS
+                )
+            )
         assert pauses == [1, 2, 4]
 
     run_pool_scenario(story, remote=1)
@@ -666,7 +670,7 @@ def test_a_late_module_does_not_hold_up_others() -> None:
         (preferred,) = [number for number, module in world.modules.items() if module.items]
         world.processes[preferred].pause()
         late = world.pool.submit(make_item("late"), VOUCHER)
-        await asyncio.sleep(3 * SLOW_FRAME_SECONDS)
+        await asyncio.sleep(3 * SLOW_RESPONSE_THRESHOLD_SECONDS)
         begun = world.loop.time()
         await submit_alone(world, 10)
         assert world.loop.time() - begun < 10 * MAX_BATCHING_DELAY_SECONDS
@@ -697,7 +701,7 @@ def test_a_host_that_vanishes_costs_no_item(seed: int) -> None:
             asked.append(asyncio.ensure_future(submit(number)))
             await asyncio.sleep(0.01)
         await asyncio.gather(*asked)
-        assert slowest < ITEM_TIMEOUT_SECONDS
+        assert slowest < WORK_ITEM_TIMEOUT_SECONDS
         assert world.pool.live_count == 1
         await world.restore_host()
         await asyncio.sleep(3)

@@ -184,7 +184,7 @@ def test_parts_stay_for_the_configured_time(module: ArchivedModule) -> None:
     assert status(module) == (1, 3, False)
     with pytest.raises(NotArchived, match="retention period"):
         Asking(module)(removal(module))
-    module.host.log.disk = 2 * module.host.log.usage().size
+    module.host.log.disk = 2 * module.host.log.get_disk_usage().size
     assert status(module) == (1, 3, False)
     module.host.log.disk -= 1
     assert status(module) == (1, 3, True)
@@ -202,11 +202,11 @@ def test_a_full_disk_stops_neither_reading_nor_removing(module: ArchivedModule) 
     module.host.log.append = full  # type: ignore[method-assign]
     assert status(module) == (1, 3, True)
     Asking(module)(removal(module))
-    assert trail.usage().oldest == 2
+    assert trail.get_disk_usage().oldest == 2
 
 
 def test_retention_counts_age_and_space() -> None:
-    usage = ArchivedModule().host.log.usage()._replace(oldest=1, changed=0, size=10, free=30)
+    usage = ArchivedModule().host.log.get_disk_usage()._replace(oldest=1, changed=0, size=10, free=30)
     assert not RetentionPolicy(1, 0.25).has_expired(usage, DAY)
     assert RetentionPolicy(1, 0.25).has_expired(usage, DAY + 1)
     assert RetentionPolicy(1, 0.24).has_expired(usage, 0)

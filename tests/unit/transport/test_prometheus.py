@@ -28,7 +28,7 @@ def test_each_kind_of_metric_has_its_lines() -> None:
     for seconds in (0.0001, 0.02, 0.02, 9.0):
         durations.add(seconds)
     samples = (
-        metrics.REQUESTS.sample(4, "Encrypt", "success"),
+        metrics.FRONT_END_REQUESTS_METRIC.sample(4, "Encrypt", "success"),
         *durations.collect_samples(metrics.REQUEST_DURATION, "Encrypt"),
         Sample(metrics.QUEUE_WAIT_METRIC.name, ("modules", "eu-west-1"), 0.5, (7,)),
     )
@@ -66,8 +66,8 @@ def test_processes_of_a_host_are_told_apart() -> None:
     "sample",
     [
         Sample("keystead_secrets", (), 1.0),
-        Sample(metrics.REQUESTS.name, ("Encrypt",), 1.0),
-        Sample(metrics.REQUESTS.name, ("Encrypt", "success"), 1.0, (1,)),
+        Sample(metrics.FRONT_END_REQUESTS_METRIC.name, ("Encrypt",), 1.0),
+        Sample(metrics.FRONT_END_REQUESTS_METRIC.name, ("Encrypt", "success"), 1.0, (1,)),
         Sample(metrics.REQUEST_DURATION.name, ("Encrypt",), 1.0, (1, 2)),
     ],
 )

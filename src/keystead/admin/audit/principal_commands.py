@@ -14,7 +14,7 @@ from keystead.core.request_ids import RequestIdGenerator
 from keystead.host import service_names
 from keystead.host.data_directory import DOMAIN_DIRECTORY
 from keystead.primitives.randomness import SystemRandomness
-from keystead.services.authentication.audit_trail import IdentityTrail
+from keystead.services.authentication.audit_trail import IdentityAuditTrail
 from keystead.transport.modules.session_keeper import OperatorIdentity
 
 _LOGIN_UID_FILE: Final = Path("/proc/self/loginuid")
@@ -33,7 +33,7 @@ def _load_service_identity(data: Path) -> OperatorIdentity:
 
 
 @contextmanager
-def open_trail_for_command(data: Path, command: str) -> Iterator[tuple[IdentityTrail, IdentityAuditEvent]]:
+def open_audit_trail_for_command(data: Path, command: str) -> Iterator[tuple[IdentityAuditTrail, IdentityAuditEvent]]:
     """Open the audit trail, and yield it with an audit event that says who is running this command.
 
     Raises OperatorError if the key that signs the trail is missing.

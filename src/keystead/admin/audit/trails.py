@@ -19,7 +19,7 @@ from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
 from keystead.admin.output.formatting import format_time, parse_duration
 from keystead.bootstrap.identity_trail import format_trail_directory_name
 from keystead.core.audit import archiving, blocks, events
-from keystead.core.audit.reading import AuditEntry, AuditFilter, Author, TrailReader, derive_author_id, read_header
+from keystead.core.audit.reading import AuditEntry, AuditFilter, Author, TrailReader, derive_writer_id, read_header
 from keystead.core.domain.state import DomainState, Permission
 from keystead.core.identities.operations.table import OPERATIONS as IDENTITY_OPERATIONS
 from keystead.core.identities.store import AuditTrailPosition
@@ -36,7 +36,9 @@ _INTERNAL_OPERATIONS: Final = ("fetch-keys", "follow-domain", "merge-register")
 _AUDIT_FILE_SUFFIX: Final = ".log"
 _FIRST_RECORD_SEARCH_BYTES: Final = 64 * 1024
 """How much of an audit file is read to find its first record."""
-_TORN_WRITE_REASON: Final = "what follows was changed, or the module died while it wrote it and has done nothing since"
+_INCOMPLETE_LAST_BLOCK_MESSAGE: Final = (
+    "what follows was changed, or the module died while it wrote it and has done nothing since"
+)
 
 
 ReadAuditFile: TypeAlias = Callable[[int], bytes]
@@ -90,7 +92,7 @@ class StoredTrail:
         except PeerUnavailable as error:
             raise _build_archive_error(error) from None
         if self.reader.trailing_bytes and not self.problem:
-            self._mark_broken(_TORN_WRITE_REASON if self.reader.is_torn else "what follows was changed")
+            self._mark_broken(_INCOMPLETE_LAST_BLOCK_MESSAGE if self.reader.is_torn else "what follows was changed")
 
     def check_signer(self, authors: Collection[Author]) -> None:
         """Set ``problem`` if the audit trail was signed by a module or service that is not in ``authors``."""
@@ -199,8 +201,8 @@ def _continues_archived_trail(archive: Archive, trail: str, parts: AuditFiles) -
     first = min(parts)
     with suppress(Refusal):
         beginning = parts[first](-1)
-        if trail.startswith(derive_author_id(read_header(beginning)).hex()):
-            common = archive.list_parts(trail, first - 1)
+        if trail.startswith(derive_writer_id(read_header(beginning)).hex()):
+            common = archive.list_audit_file_numbers(trail, first - 1)
             return bool(common) and archiving.continues_archived_file(
                 beginning, archiving.verify_audit_file(archive.read(trail, common[0]))
             )
@@ -208,7 +210,7 @@ def _continues_archived_trail(archive: Archive, trail: str, parts: AuditFiles) -
 
 
 def _list_archived_files(archive: Archive, trail: str) -> AuditFiles:
-    return {part: partial(archive.read, trail, part) for part in archive.list_parts(trail)}
+    return {part: partial(archive.read, trail, part) for part in archive.list_audit_file_numbers(trail)}
 
 
 def _build_archive_error(error: PeerUnavailable) -> UnreachableError:
@@ -243,7 +245,7 @@ def _find_identity_trails(data: Path) -> dict[str, Path]:
     if not directory.is_dir():
         return {}
     current = get_current_trail_name(data)
-    former = {path.name for path in directory.glob(f"{schema.IDENTITY_TRAIL_PREFIX}*")} - {current}
+    former = {path.name for path in directory.glob(f"{schema.IAM_AUDIT_TRAIL_DIRECTORY_PREFIX}*")} - {current}
     return {service_names.AUTHENTICATION: directory / current} | {
         f"{service_names.AUTHENTICATION}/{name}": directory / name for name in sorted(former)
     }
@@ -414,7 +416,7 @@ def _format_entry(entry: AuditEntry) -> str:
 def _read_domain_states(source: DomainDocumentLocation) -> list[DomainState]:
     """Return the state of the domain at each version."""
     view = read_domain(source)
-    return [*[before for before, _ in view.successors()], view.state]
+    return [*[before for before, _ in view.iter_verified_tokens()], view.state]
 
 
 def _read_trail_checkpoints(data: Path) -> Collection[AuditTrailPosition]:
@@ -488,18 +490,18 @@ def _format_summary(report: TrailReport) -> Iterator[str]:
     if not report.last_part:
         yield f"{report.trail}: {'no readable records' if report.trouble else 'no records yet'}"
         return
-    uses = _format_range("use", report.last_use - report.uses + 1, report.last_use)
+    uses = _format_number_range("use", report.last_use - report.uses + 1, report.last_use)
     yield (
-        f"{report.trail}: {_format_range('part', report.first_part, report.last_part)}, {uses}, "
+        f"{report.trail}: {_format_number_range('part', report.first_part, report.last_part)}, {uses}, "
         f"signed up to {report.signed}"
     )
     yield f"  {'operator' if report.trail.startswith(service_names.AUTHENTICATION) else 'module'} {report.module}"
     yield f"  head   {report.head}"
     if report.first_part > 1:
-        yield f"  before {_format_range('part', 1, report.first_part - 1)}, which must be in an archive"
+        yield f"  before {_format_number_range('part', 1, report.first_part - 1)}, which must be in an archive"
 
 
-def _format_range(kind: str, first: int, last: int) -> str:
+def _format_number_range(kind: str, first: int, last: int) -> str:
     if first == last:
         return f"{kind} {last}"
     return f"{kind}s {first} to {last}" if first < last else f"no {kind}"

@@ -63,7 +63,7 @@ class Manifest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     files: list[ManifestEntry]
 
 
-def describe_file(path: str, file: Path) -> ManifestEntry:
+def build_manifest_entry(path: str, file: Path) -> ManifestEntry:
     """Return the manifest's entry for a file."""
     with file.open("rb") as content:
         digest = hashlib.file_digest(content, "sha256")

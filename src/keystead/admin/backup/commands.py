@@ -32,11 +32,11 @@ from keystead.host.data_directory import (
 from keystead.host.safe_paths import resolve_private_directory, resolve_safely
 from keystead.host.system import HostClock
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
-from keystead.persistence.engine import is_url, open_database_context
+from keystead.persistence.engine import is_postgresql_url, open_database_context
 from keystead.persistence.journal import SqlJournal
 from keystead.persistence.journal_pending import has_journal
 from keystead.persistence.schema import SqlFormatLevelRepository
-from keystead.persistence.sqlite import connect_to_read, merge_wal, require_own_schema
+from keystead.persistence.sqlite import connect_to_read, merge_wal, require_unmodified_schema
 from keystead.services.coordinator.continuous_backup import state_files
 
 _PUBLIC_FILE_MODE: Final = 0o644
@@ -125,7 +125,7 @@ def _apply_changes_and_find_losses(
         summary = BackupSummary(replace(result, version=summary.manifest.version), state, changes=changes)
     if against is None:
         return summary
-    return replace(summary, lost=(*find_losses(result, against), *_find_lost_keys(copy, against)))
+    return replace(summary, lost=(*find_data_lost_by_restore(result, against), *_find_lost_keys(copy, against)))
 
 
 def restore_to_directory(
@@ -145,8 +145,8 @@ def restore_to_directory(
             if source is not None:
                 summary = _apply_changes_and_find_losses(restored, unpacked, against, source)
             elif against is not None:
-                find_losses(summary.manifest, against)
-            _start_epoch(restored / SQLITE_FILE)
+                find_data_lost_by_restore(summary.manifest, against)
+            _start_journal_epoch(restored / SQLITE_FILE)
             for path in (restored / DOMAIN_DIRECTORY).iterdir():
                 path.chmod(_PUBLIC_FILE_MODE)
             restored.rename(trusted_parent / data.name)
@@ -155,7 +155,7 @@ def restore_to_directory(
         raise OperatorError(f"cannot create {data}: {error.strerror}", "choose another directory with --data") from None
 
 
-def _start_epoch(repository: Path) -> None:
+def _start_journal_epoch(repository: Path) -> None:
     """Start a new epoch (numbered period) in the restored database's change journal; raises OperatorError.
 
     Hosts detect lost changes by comparing the database with their own copies of the journal, but only within one epoch.
@@ -194,7 +194,7 @@ def _unpack_and_verify(archive: Path, work_directory: Path) -> Iterator[tuple[Pa
         yield restored, _verify_unpacked_backup(manifest, restored)
 
 
-def find_losses(manifest: Manifest, against: Path) -> list[str]:
+def find_data_lost_by_restore(manifest: Manifest, against: Path) -> list[str]:
     """List the data that restoring over the directory would lose; raises OperatorError if the backup is unusable."""
     state = verify_domain(against, manifest.domain)
     if state.version < manifest.version:
@@ -230,11 +230,11 @@ def _find_lost_keys(copy: Path, against: Path) -> list[str]:
     try:
         with TemporaryDirectory() as work_directory:
             repository = against / SQLITE_FILE
-            if is_url(locate_repository(against)):
+            if is_postgresql_url(locate_repository(against)):
                 repository = Path(work_directory) / SQLITE_FILE
                 copy_repository(against, repository)
             with closing(connect_to_read(repository)) as connection:
-                require_own_schema(connection)
+                require_unmodified_schema(connection)
                 connection.execute("ATTACH ? AS backup", (backup,))
                 rows = connection.execute(_SELECT_LOST_KEYS)
                 listed = [loss for (loss,) in rows.fetchmany(_MAX_LISTED_LOST_KEYS)]
@@ -258,7 +258,7 @@ def take_backup(data: Path, to: Path, *, keep: int | None = None, root_slots: bo
     print_message(f"written and verified: {target}")
     if objection := resolve_safely(target.absolute().parent).risk:
         print_message(f"its directory {objection}, so others can delete or replace it: copy it to a private directory")
-    _warn_about_retired_keys(manifest, state)
+    _warn_about_retired_domain_keys(manifest, state)
     missing_services = [
         service
         for service in _REQUIRED_SERVICES
@@ -277,7 +277,7 @@ def take_backup(data: Path, to: Path, *, keep: int | None = None, root_slots: bo
     for region in DataDirectory(data).list_additional_regions():
         next_command = format_command("backup", "--to", "FILE", data=data / REGIONS_DIRECTORY / region)
         print_message(f"the backup does not contain the region {region}; next: {next_command}")
-    _warn_about_root_slots(state, _PLAINTEXT_ROOT_SLOTS_WARNING if root_slots else "")
+    _warn_about_root_secrets(state, _PLAINTEXT_ROOT_SLOTS_WARNING if root_slots else "")
     for old in sorted(to.glob(_BACKUP_NAME_GLOB))[:-keep] if keep is not None else ():
         old.unlink()
         print_message(f"deleted: {old}")
@@ -288,8 +288,8 @@ def verify_backup(archive: Path, *, as_json: bool) -> int:
     """Verify a backup."""
     summary = inspect_backup(archive)
     _show_manifest(summary.manifest, as_json=as_json)
-    _warn_about_retired_keys(summary.manifest, summary.state)
-    _warn_about_root_slots(summary.state, "")
+    _warn_about_retired_domain_keys(summary.manifest, summary.state)
+    _warn_about_root_secrets(summary.state, "")
     return ExitStatus.DONE
 
 
@@ -300,8 +300,8 @@ def restore_backup(archive: Path, data: Path, against: Path | None, *, dry_run: 
     print_message(f"a restore loses all keys and changes since {format_time(summary.manifest.taken)}")
     for loss in summary.lost:
         print_message(f"a restore loses {loss}")
-    _warn_about_retired_keys(summary.manifest, summary.state)
-    _warn_about_root_slots(summary.state, "" if summary.manifest.root_slots else _NO_ROOT_SLOTS_WARNING)
+    _warn_about_retired_domain_keys(summary.manifest, summary.state)
+    _warn_about_root_secrets(summary.state, "" if summary.manifest.root_slots else _NO_ROOT_SLOTS_WARNING)
     if not dry_run:
         restore_to_directory(archive, data.absolute(), against)
         stored = (against or Path()) / OBJECT_STORE_DIRECTORY
@@ -314,7 +314,7 @@ def restore_backup(archive: Path, data: Path, against: Path | None, *, dry_run: 
     return ExitStatus.DONE
 
 
-def restore_with_changes(
+def restore_with_continuous_backup(
     archive: Path, data: Path, against: Path | None, source: ReplayOptions, *, dry_run: bool, as_json: bool
 ) -> int:
     """Restore a full backup and replay a continuous backup onto it, or only preview the result."""
@@ -325,11 +325,11 @@ def restore_with_changes(
         print_json(msgspec.structs.asdict(summary.manifest) | {"changes": summary.changes})
     elif summary.changes is not None:
         _show_manifest(summary.manifest, as_json=False)
-        _show_changes(summary.changes)
+        _print_replay_report(summary.changes)
     for loss in summary.lost:
         print_message(f"a restore loses {loss}")
-    _warn_about_retired_keys(summary.manifest, summary.state)
-    _warn_about_root_slots(summary.state, "" if summary.manifest.root_slots else _NO_ROOT_SLOTS_WARNING)
+    _warn_about_retired_domain_keys(summary.manifest, summary.state)
+    _warn_about_root_secrets(summary.state, "" if summary.manifest.root_slots else _NO_ROOT_SLOTS_WARNING)
     if not dry_run:
         print_message(f"stored objects are not in a backup; {_OBJECT_BACKUP_DOCS_HINT}")
         print_message(_CONTINUOUS_BACKUP_OFF_WARNING)
@@ -337,7 +337,7 @@ def restore_with_changes(
     return ExitStatus.DONE
 
 
-def _show_changes(changes: ReplayReport) -> None:
+def _print_replay_report(changes: ReplayReport) -> None:
     print_lines(
         f"keys up to {format_time(changes.keys_until)} (changes after the backup: {changes.key_changes})",
         f"users and the domain up to {format_time(changes.users_until)} (domain version {changes.domain_version})",
@@ -346,13 +346,13 @@ def _show_changes(changes: ReplayReport) -> None:
         print_lines(f"the restore ends before the target does: {changes.stopped_by}")
 
 
-def _warn_about_retired_keys(manifest: Manifest, state: DomainState) -> None:
+def _warn_about_retired_domain_keys(manifest: Manifest, state: DomainState) -> None:
     """If the backup has keys under a retired (no longer usable) domain key, print how to make them usable again."""
     for problem, next_step in report_unreadable_keys([bytes.fromhex(key) for key in manifest.domain_keys], state):
         print_message(f"{problem}; to use them, once keystead runs: {next_step}")
 
 
-def _warn_about_root_slots(state: DomainState, file_slot_warning: str) -> None:
+def _warn_about_root_secrets(state: DomainState, file_slot_warning: str) -> None:
     """Explain what each module needs to decrypt its state after a restore, and which modules cannot be restored."""
     active = [member for member in state.members if member.role is MemberRole.ACTIVE]
     memory_only = [member.name for member in active if member.slot is RootSecretStorageKind.MEMORY]

@@ -23,7 +23,7 @@ from keystead.host.data_directory import DOMAIN_DIRECTORY, DataDirectory, locate
 from keystead.host.system import HostClock, HostDisk
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
 from keystead.persistence.domain_directory import read_format_level
-from keystead.persistence.engine import is_url
+from keystead.persistence.engine import is_postgresql_url
 from keystead.primitives.randomness import SystemRandomness
 from keystead.services.coordinator.continuous_backup import state_files
 from keystead.services.coordinator.continuous_backup.state_files import BackupProgress, BackupSettings, S3Settings
@@ -51,7 +51,7 @@ class ContinuousBackupSetup(msgspec.Struct, frozen=True):
     """This host's directory in the target."""
 
 
-def parse_change_source(target: str, s3_settings: Path | None, until: str | None) -> ReplayOptions:
+def parse_replay_options(target: str, s3_settings: Path | None, until: str | None) -> ReplayOptions:
     """Parse the continuous backup options of ``keystead restore``; raises OperatorError."""
     try:
         moment = None if until is None else datetime.fromisoformat(until)
@@ -75,7 +75,7 @@ def read_s3_settings(path: Path | None) -> S3Settings | None:
         file = load(path, S3SettingsFile)
     except OperatorError as error:
         raise UsageError(error.problem, f"correct the file; see {CONTINUOUS_BACKUP_DOCS_PATH}") from None
-    if file.endpoint is not None and not _is_endpoint(file.endpoint):
+    if file.endpoint is not None and not _is_valid_endpoint_url(file.endpoint):
         raise UsageError(f"the endpoint in {path} is invalid", "write https://HOST or https://HOST:PORT")
     if not file.access_key_id or not file.secret_access_key:  # boto3 would look for other credentials
         raise UsageError(f"the access key in {path} is empty", f"correct the file; see {CONTINUOUS_BACKUP_DOCS_PATH}")
@@ -83,7 +83,7 @@ def read_s3_settings(path: Path | None) -> S3Settings | None:
     return S3Settings(file.access_key_id, file.secret_access_key, file.region, file.endpoint, ca_bundle)
 
 
-def _is_endpoint(text: str) -> bool:
+def _is_valid_endpoint_url(text: str) -> bool:
     try:
         url = urlsplit(text)
     except ValueError:
@@ -104,29 +104,29 @@ def enable_continuous_backup(data: Path, target: str, s3_settings: Path | None, 
             format_command("upgrade", "finish", data=data),
         )
     is_directory = "://" not in target
-    has_copies = has_units and not is_url(locate_repository(data))
+    has_copies = has_units and not is_postgresql_url(locate_repository(data))
     # Keep the key that encrypts the continuous backup. Earlier full backups contain that key, so changes in the new
     # target can be applied to them too.
     former = read_state_file(data, state_files.SETTINGS_FILE, BackupSettings)
     settings = BackupSettings(
-        stream_key=_generate_stream_key() if former is None else former.stream_key,
+        stream_key=_generate_backup_encryption_key() if former is None else former.stream_key,
         target=_resolve_directory(Path(target), data, has_units=has_units) if is_directory else target,
         s3=read_s3_settings(s3_settings),
         written=HostClock().now(),
-        register_copies=str(continuous_units.SEALED_STORE_COPIES_DIRECTORY) if has_copies else None,
+        register_copies=str(continuous_units.ENCRYPTED_STORE_COPIES_DIRECTORY) if has_copies else None,
     )
     stream_id = derive_stream_id(settings.stream_key)
     store = open_segment_store(settings.target, settings.s3, settings.stream_key)
     try:
         if is_directory:
-            _create_stream_directory(Path(settings.target), stream_id, data)
+            _create_host_backup_directory(Path(settings.target), stream_id, data)
         store.list_numbers(0)
     except (OSError, PeerUnavailable) as error:
         raise UnreachableError(f"cannot use {target}: {error}", "check the target and its permissions") from None
     if has_units:
         continuous_units.install_units(Path(settings.target) if is_directory else None, has_copies=has_copies)
     write_state_file(data, state_files.SETTINGS_FILE, settings)
-    _show_setup(ContinuousBackupSetup(settings.target, stream_id), as_json=as_json)
+    _print_backup_destination(ContinuousBackupSetup(settings.target, stream_id), as_json=as_json)
     if not _wait_for_first_segment(data, settings):
         print_message(
             f"the coordinator has not written to the target within {FIRST_SEGMENT_TIMEOUT_SECONDS:.0f} seconds",
@@ -147,7 +147,7 @@ def disable_continuous_backup(data: Path, *, as_json: bool) -> int:
         open_directories.remove_files(directory_fd, state_files.HOST_ONLY_FILES)
     if has_units:
         continuous_units.uninstall_units()
-    _show_setup(ContinuousBackupSetup(None, None), as_json=as_json)
+    _print_backup_destination(ContinuousBackupSetup(None, None), as_json=as_json)
     return ExitStatus.DONE
 
 
@@ -156,7 +156,7 @@ def _require_installation(data: Path) -> None:
         raise NotFoundError(f"there is no Keystead installation in {data}", "specify the data directory with --data")
 
 
-def _generate_stream_key() -> bytes:
+def _generate_backup_encryption_key() -> bytes:
     key = bytearray(STREAM_KEY_BYTES)
     SystemRandomness().fill(key)
     return bytes(key)
@@ -173,7 +173,7 @@ def _resolve_directory(target: Path, data: Path, *, has_units: bool) -> str:
     return str(resolved)
 
 
-def _create_stream_directory(target: Path, stream_id: str, data: Path) -> None:
+def _create_host_backup_directory(target: Path, stream_id: str, data: Path) -> None:
     """Create the directory for this host's continuous backup files, owned by the coordinator's Unix user."""
     owner = (data / service_names.COORDINATOR).stat().st_uid
     with (
@@ -194,7 +194,7 @@ def _wait_for_first_segment(data: Path, settings: BackupSettings) -> bool:
     return False
 
 
-def _show_setup(setup: ContinuousBackupSetup, *, as_json: bool) -> None:
+def _print_backup_destination(setup: ContinuousBackupSetup, *, as_json: bool) -> None:
     if as_json:
         print_json(setup)
     elif setup.target is None:

@@ -8,7 +8,7 @@ from typing import Final, TypeVar
 
 import msgspec
 
-from keystead.core.backup_segments import EMPTY_SEGMENT_LINK, JOURNAL_START_CHECKPOINT, derive_stream_id
+from keystead.core.backup_segments import JOURNAL_START_CHECKPOINT, NO_SEGMENT_REFERENCE, derive_stream_id
 from keystead.core.domain.state import DomainState
 from keystead.core.journal import Checkpoint
 from keystead.errors import FormatError
@@ -18,7 +18,7 @@ from keystead.host.safe_paths import read_regular_file, write_new_file
 from keystead.persistence import sqlite
 from keystead.persistence.sealed_file import format_sealed_file_name
 from keystead.services.coordinator.continuous_backup import state_files
-from keystead.services.coordinator.continuous_backup.host_files import SERVICE_BY_SEALED_STORE
+from keystead.services.coordinator.continuous_backup.host_files import SERVICE_BY_ENCRYPTED_STORE
 from keystead.services.coordinator.continuous_backup.state_files import (
     BackupProgress,
     BackupSettings,
@@ -52,7 +52,7 @@ def write_state_file(data: Path, name: str, content: object) -> None:
         open_directories.write_owner_only_file(directory_fd, name, msgspec.json.encode(content))
 
 
-def read_restore_start(data: Path) -> RestoreStartingPoint | None:
+def read_replay_starting_point(data: Path) -> RestoreStartingPoint | None:
     """Return how far the continuous backup has got; None if it is off.
 
     A full backup that is taken after this call stores the result. A restore replays the continuous backup from there.
@@ -62,11 +62,11 @@ def read_restore_start(data: Path) -> RestoreStartingPoint | None:
         return None
     progress = read_state_file(data, state_files.PROGRESS_FILE, BackupProgress)
     if progress is None or progress.stream_id != derive_stream_id(settings.stream_key):
-        return RestoreStartingPoint(settings.stream_key, EMPTY_SEGMENT_LINK)
+        return RestoreStartingPoint(settings.stream_key, NO_SEGMENT_REFERENCE)
     return RestoreStartingPoint(settings.stream_key, progress.segment)
 
 
-def store_restore_start(copy: Path, start: RestoreStartingPoint | None) -> None:
+def store_replay_starting_point(copy: Path, start: RestoreStartingPoint | None) -> None:
     """Record in a backup's copy of the data directory where the replay of the continuous backup must start.
 
     This replaces any such record that an earlier restore left in the directory.
@@ -94,7 +94,9 @@ def trim_journal(repository: Path) -> None:
             connection.execute("VACUUM")
 
 
-def describe_full_backup(copy: Path, start: RestoreStartingPoint, taken: int, state: DomainState) -> FullBackupRecord:
+def build_full_backup_record(
+    copy: Path, start: RestoreStartingPoint, taken: int, state: DomainState
+) -> FullBackupRecord:
     """Return the journal position and the keys that a full backup depends on.
 
     Raises RepositoryUnavailable or FormatError.
@@ -105,12 +107,12 @@ def describe_full_backup(copy: Path, start: RestoreStartingPoint, taken: int, st
         stream_id=derive_stream_id(start.stream_key),
         taken=taken,
         checkpoint=JOURNAL_START_CHECKPOINT if newest is None else Checkpoint(*newest),
-        domain_parts=state_files.list_domain_ids(state),
-        register_keys=state_files.list_store_key_ids(dict(_read_sealed_stores(copy))),
+        domain_parts=state_files.list_key_module_and_operator_ids(state),
+        register_keys=state_files.list_store_key_ids(dict(_read_encrypted_store_files(copy))),
     )
 
 
-def _read_sealed_stores(data: Path) -> Iterator[tuple[str, bytes]]:
-    for name, service in SERVICE_BY_SEALED_STORE.items():
+def _read_encrypted_store_files(data: Path) -> Iterator[tuple[str, bytes]]:
+    for name, service in SERVICE_BY_ENCRYPTED_STORE.items():
         if (path := data / service / format_sealed_file_name(name)).exists():
             yield name, path.read_bytes()

@@ -34,8 +34,8 @@ def summarize_continuous_backup(coordinator: MonitoringReport | None) -> Continu
     return ContinuousBackupReport(
         lag_seconds=lag_seconds,
         failing=bool(values.get(metrics.CONTINUOUS_BACKUP_FAILING.name)) or lag_seconds > MAX_LAG_SECONDS,
-        needs_full_backup=bool(values.get(metrics.CONTINUOUS_BACKUP_NEEDS_FULL.name)),
-        host_rolled_back=bool(values.get(metrics.CONTINUOUS_BACKUP_HOST_ROLLED_BACK.name)),
+        needs_full_backup=bool(values.get(metrics.FULL_BACKUP_NEEDED_METRIC.name)),
+        host_rolled_back=bool(values.get(metrics.HOST_OLDER_THAN_BACKUP_METRIC.name)),
     )
 
 

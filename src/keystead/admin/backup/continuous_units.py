@@ -11,16 +11,16 @@ from keystead.bootstrap.runtime.continuous_backup import CONTINUOUS_BACKUP_DOCS_
 from keystead.errors import ForbiddenError, UsageError
 from keystead.host.config import production
 from keystead.persistence.sealed_file import format_sealed_file_name
-from keystead.services.coordinator.continuous_backup.host_files import SERVICE_BY_SEALED_STORE
+from keystead.services.coordinator.continuous_backup.host_files import SERVICE_BY_ENCRYPTED_STORE
 
-SEALED_STORE_COPIES_DIRECTORY: Final = production.RUNTIME_DIRECTORY / "register-copies"
+ENCRYPTED_STORE_COPIES_DIRECTORY: Final = production.RUNTIME_DIRECTORY / "register-copies"
 _COORDINATOR_UNIT: Final = "keystead-coordinator.service"
 _DROP_IN_FILE: Final = systemd_units.UNIT_DIRECTORY / f"{_COORDINATOR_UNIT}.d" / "continuous-backup.conf"
 _SANDBOX_HIDDEN_DIRECTORIES: Final = ("/home", "/root", "/run/user", "/tmp", "/var/tmp", "/dev")  # noqa: S108 - only compared
 _GENERATED_FILE_COMMENT: Final = "# Written by keystead backup continuous.\n"
 _NETWORK_ACCESS_DIRECTIVES: Final = "PrivateNetwork=no\nRestrictAddressFamilies=AF_INET AF_INET6\n"
-_SEALED_STORE_ACCESS_DIRECTIVES: Final = "SupplementaryGroups=keystead-coordinator\n"
-_COPY_UNIT_TEMPLATE: Final = """\
+_COORDINATOR_GROUP_DIRECTIVE: Final = "SupplementaryGroups=keystead-coordinator\n"
+_STORE_COPY_SYSTEMD_UNIT_TEMPLATE: Final = """\
 # The coordinator cannot read this service's directory, which also contains the key to the copied file.
 [Unit]
 Description=Keystead copy of {file} for the continuous backup
@@ -88,12 +88,12 @@ def install_units(directory: Path | None, *, has_copies: bool) -> None:
     """
     # The dash lets the coordinator start while the directory is missing.
     access = _NETWORK_ACCESS_DIRECTIVES if directory is None else f"ReadWritePaths={_quote_for_unit(f'-{directory}')}\n"
-    drop_in = f"{_GENERATED_FILE_COMMENT}[Service]\n{access}{_SEALED_STORE_ACCESS_DIRECTIVES if has_copies else ''}"
+    drop_in = f"{_GENERATED_FILE_COMMENT}[Service]\n{access}{_COORDINATOR_GROUP_DIRECTIVE if has_copies else ''}"
     systemd_units.write_public_file(_DROP_IN_FILE, drop_in)
     if has_copies:
-        for name, service in SERVICE_BY_SEALED_STORE.items():
-            runtime = (SEALED_STORE_COPIES_DIRECTORY / service).relative_to("/run")
-            text = _COPY_UNIT_TEMPLATE.format(
+        for name, service in SERVICE_BY_ENCRYPTED_STORE.items():
+            runtime = (ENCRYPTED_STORE_COPIES_DIRECTORY / service).relative_to("/run")
+            text = _STORE_COPY_SYSTEMD_UNIT_TEMPLATE.format(
                 role=service,
                 file=format_sealed_file_name(name),
                 source=production.STATE_DIRECTORY / service,
@@ -104,7 +104,7 @@ def install_units(directory: Path | None, *, has_copies: bool) -> None:
             )
         systemd_units.reload_systemd()
         systemd_units.run_command(
-            "systemctl", "enable", "--now", *map(_get_copy_unit_name, SERVICE_BY_SEALED_STORE.values())
+            "systemctl", "enable", "--now", *map(_get_copy_unit_name, SERVICE_BY_ENCRYPTED_STORE.values())
         )
     else:
         _remove_copy_units()
@@ -120,7 +120,7 @@ def uninstall_units() -> None:
 
 
 def _remove_copy_units() -> None:
-    for unit in map(_get_copy_unit_name, SERVICE_BY_SEALED_STORE.values()):
+    for unit in map(_get_copy_unit_name, SERVICE_BY_ENCRYPTED_STORE.values()):
         if (systemd_units.UNIT_DIRECTORY / unit).exists():
             systemd_units.run_command("systemctl", "disable", "--now", unit)
             (systemd_units.UNIT_DIRECTORY / unit).unlink()

@@ -14,7 +14,13 @@ from typing import Final
 from msgspec.structs import replace
 
 from keystead.admin.backup import continuous_files
-from keystead.admin.backup.archive import BACKUP_FORMAT_VERSION, Manifest, describe_file, unpack_archive, write_archive
+from keystead.admin.backup.archive import (
+    BACKUP_FORMAT_VERSION,
+    Manifest,
+    build_manifest_entry,
+    unpack_archive,
+    write_archive,
+)
 from keystead.core.domain import domain_token
 from keystead.core.domain.installation import InstallationStage
 from keystead.core.domain.state import DomainState
@@ -41,7 +47,7 @@ from keystead.host.safe_paths import (
 )
 from keystead.identifiers import DomainId
 from keystead.persistence import domain_directory, journal_copy, rewrapping, sqlite
-from keystead.persistence.engine import format_display_name, is_url, open_database_context
+from keystead.persistence.engine import format_display_name, is_postgresql_url, open_database_context
 from keystead.primitives.randomness import SystemRandomness
 from keystead.services.coordinator.continuous_backup import state_files
 
@@ -108,7 +114,7 @@ def create_backup(data: Path, target: Path, *, root_slots: bool) -> tuple[Manife
     else:
         asyncio.run(_record_backup_in_postgresql(locate_repository(data), manifest))
     if record is not None:
-        _record_for_continuous_backup(data, record)
+        _save_last_full_backup_record(data, record)
     return manifest, state
 
 
@@ -143,9 +149,11 @@ def _write_backup(
     Returns the manifest, the domain state, and the record of this backup that the continuous backup needs (None if
     continuous backup is off).
     """
-    start = continuous_files.read_restore_start(data)  # first, so that the copy has everything shipped up to there
+    start = continuous_files.read_replay_starting_point(
+        data
+    )  # first, so that the copy has everything shipped up to there
     started_at = _copy_snapshot(data, domain, copy, root_slots=root_slots)
-    continuous_files.store_restore_start(copy, start)
+    continuous_files.store_replay_starting_point(copy, start)
     state = verify_domain(copy, domain)
     manifest = Manifest(
         format=BACKUP_FORMAT_VERSION,
@@ -155,13 +163,13 @@ def _write_backup(
         version=state.version,
         domain_keys=find_needed_domain_keys(copy, state),
         root_slots=root_slots,
-        files=[describe_file(path.relative_to(copy).as_posix(), path) for path in _list_files(copy)],
+        files=[build_manifest_entry(path.relative_to(copy).as_posix(), path) for path in _list_files(copy)],
     )
     write_archive(backup, manifest, copy)
     return (
         manifest,
         state,
-        None if start is None else continuous_files.describe_full_backup(copy, start, started_at, state),
+        None if start is None else continuous_files.build_full_backup_record(copy, start, started_at, state),
     )
 
 
@@ -186,12 +194,15 @@ def find_needed_domain_keys(directory: Path, state: DomainState) -> list[str]:
     """
     try:
         with closing(sqlite.connect_to_read(directory / SQLITE_FILE)) as connection:
-            sqlite.require_own_schema(connection)
+            sqlite.require_unmodified_schema(connection)
             if connection.execute("PRAGMA integrity_check").fetchone() != ("ok",):
                 raise OperatorError("the copy of the database is damaged", "check the disk")
             heads, tokens = (
                 _query_domain_keys(connection, statement)
-                for statement in (rewrapping.SELECT_METADATA_DOMAIN_KEYS, rewrapping.SELECT_TOKEN_DOMAIN_KEYS)
+                for statement in (
+                    rewrapping.SELECT_DOMAIN_KEYS_USED_BY_METADATA,
+                    rewrapping.SELECT_DOMAIN_KEYS_USED_BY_KEY_MATERIAL,
+                )
             )
     except (sqlite3.Error, RepositoryUnavailable) as error:
         raise OperatorError(f"cannot read the copy of the database: {error}", "use an older backup") from None
@@ -230,7 +241,7 @@ def _record_backup_in_sqlite(repository: Path, manifest: Manifest) -> None:
             else:
                 connection.execute(_INSERT_BACKUP, (*row, bytes.fromhex("".join(manifest.domain_keys))))
     except (sqlite3.Error, RepositoryUnavailable) as error:
-        raise _build_record_error(error) from None
+        raise _build_backup_not_recorded_error(error) from None
 
 
 async def _record_backup_in_postgresql(repository: str, manifest: Manifest) -> None:
@@ -244,10 +255,10 @@ async def _record_backup_in_postgresql(repository: str, manifest: Manifest) -> N
         async with open_database_context(repository) as database:
             await database.write(lambda transaction: transaction.execute(_INSERT_BACKUP, values))
     except RepositoryUnavailable as error:
-        raise _build_record_error(error) from None
+        raise _build_backup_not_recorded_error(error) from None
 
 
-def _record_for_continuous_backup(data: Path, record: state_files.FullBackupRecord) -> None:
+def _save_last_full_backup_record(data: Path, record: state_files.FullBackupRecord) -> None:
     try:
         continuous_files.write_state_file(data, state_files.LAST_FULL_BACKUP_FILE, record)
     except OSError as error:
@@ -257,7 +268,7 @@ def _record_for_continuous_backup(data: Path, record: state_files.FullBackupReco
         ) from None
 
 
-def _build_record_error(error: Exception) -> OperatorError:
+def _build_backup_not_recorded_error(error: Exception) -> OperatorError:
     return OperatorError(
         f"the backup is complete, but cannot be recorded in the database: {error}", "take another one later"
     )
@@ -269,7 +280,7 @@ def _copy_snapshot(data: Path, domain: str, copy: Path, *, root_slots: bool) -> 
     If the domain changes meanwhile, everything is copied again. Otherwise the copy could contain key records that are
     encrypted under a domain key which its older domain documents do not list as usable.
     """
-    _wait_for_documents(data, domain)
+    _wait_for_domain_documents(data, domain)
     for _ in range(_MAX_COPY_ATTEMPTS):
         started_at, documents = system.HostClock().now(), _read_files((data / DOMAIN_DIRECTORY).resolve())
         copy.mkdir(mode=0o700)
@@ -286,13 +297,13 @@ def _copy_snapshot(data: Path, domain: str, copy: Path, *, root_slots: bool) -> 
     )
 
 
-def _wait_for_documents(data: Path, domain: str) -> None:
+def _wait_for_domain_documents(data: Path, domain: str) -> None:
     """Wait until this host has the domain version that the shared database has; raises OperatorError on timeout.
 
     If another host made the latest domain change, the link service must first copy its documents to this host.
     """
     repository = locate_repository(data)
-    if not is_url(repository):
+    if not is_postgresql_url(repository):
         return
     try:
         newest = asyncio.run(_query_newest_version(repository))
@@ -320,7 +331,7 @@ def copy_repository(data: Path, target: Path) -> None:
     Raises OperatorError if it cannot be read, and OSError if the copy cannot be written.
     """
     repository = locate_repository(data)
-    if not is_url(repository):
+    if not is_postgresql_url(repository):
         _copy_sqlite_database(Path(repository), target)
         return
     from keystead.persistence.copying import copy_to_sqlite  # noqa: PLC0415 - takes 70 ms to load
@@ -348,7 +359,7 @@ def _point_backup_at_copied_database(directory: DataDirectory) -> None:
     """
     installation = directory.read_installation()
     if installation is not None and installation.repository is not None:
-        directory.replace_installation(replace(installation, repository=None))
+        directory.replace_installation_record(replace(installation, repository=None))
 
 
 def _copy_sqlite_database(source: Path, target: Path) -> None:
@@ -396,7 +407,7 @@ def _copy_directory(source: Path, target: Path, *, root_slots: bool) -> None:
     else:
         raise OperatorError(f"{source} changed during every attempt to copy it", "take the backup again")
     for path, content in before.items():
-        if root_slots or not path.match(service_names.ROOT_SLOT_PATTERN):
+        if root_slots or not path.match(service_names.ROOT_SECRET_FILE_PATTERN):
             (target / path).parent.mkdir(parents=True, exist_ok=True)
             write_new_file(target / path, content)
 
@@ -425,7 +436,7 @@ def _list_files(directory: Path) -> list[Path]:
 def _is_included_file(path: Path) -> bool:
     """Return whether to back up a file. Audit trails are excluded: they change constantly and are archived."""
     parent_name = path.parent.name
-    is_trail = parent_name == schema.AUDIT_DIRECTORY or parent_name.startswith(schema.IDENTITY_TRAIL_PREFIX)
+    is_trail = parent_name == schema.AUDIT_DIRECTORY or parent_name.startswith(schema.IAM_AUDIT_TRAIL_DIRECTORY_PREFIX)
     is_left_out = is_trail or path.name.endswith(".new") or path.name == builtin_database.CLIENT_CERTIFICATE_FILE
     is_left_out = is_left_out or path.name in state_files.HOST_ONLY_FILES
     # The host's journal copy is excluded. It is newer than the copied database, so after a restore its extra entries

@@ -23,8 +23,8 @@ from keystead.admin.output.formatting import format_time
 from keystead.bootstrap.runtime.continuous_backup import open_segment_store
 from keystead.core import journal
 from keystead.core.backup_segments import (
-    EMPTY_SEGMENT_LINK,
     JOURNAL_START_CHECKPOINT,
+    NO_SEGMENT_REFERENCE,
     Segment,
     SegmentChain,
     SegmentReference,
@@ -55,8 +55,8 @@ from keystead.services.coordinator.continuous_backup import state_files
 from keystead.services.coordinator.continuous_backup.state_files import RestoreStartingPoint, S3Settings
 from keystead.services.coordinator.continuous_backup.targets import SegmentStore, StoredSegment, format_segment_name
 
-_SELECT_SEALED_STORES: Final = "SELECT name, content FROM registers"
-_UPDATE_SEALED_STORE: Final = "UPDATE registers SET generation = ?, content = ? WHERE name = ?"
+_SELECT_ENCRYPTED_STORES_SQL: Final = "SELECT name, content FROM registers"
+_UPDATE_ENCRYPTED_STORE_SQL: Final = "UPDATE registers SET generation = ?, content = ? WHERE name = ?"
 _DIVERGED_HISTORY_REASON: Final = (
     "the later segments do not continue this full backup, because of a rollback or a long outage of the target; "
     "they need a newer full backup"
@@ -144,16 +144,16 @@ async def _replay_chains(
         replay = _SegmentReplayer(
             database, FileReplayer(directory, DomainId(bytes.fromhex(manifest.domain)), manifest.taken)
         )
-        await replay.begin(manifest.taken)
-        chains = list(_list_chains(store, numbers))
+        await replay.read_starting_position(manifest.taken)
+        chains = list(_list_segment_chains(store, numbers))
         # Try chains that started after the requested time last. Such a chain may continue from a rollback, and then
         # lacks the state that existed at that time.
         chains.sort(key=lambda candidate: until is not None and candidate.chain.time > until)
         stopped_by = _describe_gap(numbers[0]) if numbers else None
         for chain, chain_numbers, is_newest in chains:
             try:
-                previous = start if chain.first_number <= start.number else EMPTY_SEGMENT_LINK
-                is_reached = await replay.apply_chain(_read_chain(store, chain_numbers, previous), until)
+                previous = start if chain.first_number <= start.number else NO_SEGMENT_REFERENCE
+                is_reached = await replay.apply_chain(_read_segment_chain(store, chain_numbers, previous), until)
                 stopped_by = None if is_reached or (is_newest and replay.is_connected) else _DIVERGED_HISTORY_REASON
             except ReplayStoppedError as error:
                 stopped_by = str(error)
@@ -162,7 +162,7 @@ async def _replay_chains(
         return await replay.finish(stopped_by)
 
 
-def _list_chains(store: SegmentStore, numbers: Sequence[int]) -> Iterator[_ChainSegments]:
+def _list_segment_chains(store: SegmentStore, numbers: Sequence[int]) -> Iterator[_ChainSegments]:
     """Group these segment numbers into chains (unbroken series of backup segments), and yield the newest first.
 
     A chain is found only if at least one of its segments is authentic.
@@ -174,7 +174,7 @@ def _list_chains(store: SegmentStore, numbers: Sequence[int]) -> Iterator[_Chain
         numbers, is_newest = numbers[:first], False
 
 
-def _read_chain(store: SegmentStore, numbers: Sequence[int], previous: SegmentReference) -> Iterator[Segment]:
+def _read_segment_chain(store: SegmentStore, numbers: Sequence[int], previous: SegmentReference) -> Iterator[Segment]:
     """Yield consecutive segments of a continuous backup; raises ReplayStoppedError if one is missing."""
     stored: StoredSegment | None = None
     for number in numbers:
@@ -209,7 +209,7 @@ class _SegmentReplayer:
         self.is_connected = False
         """Whether a chain has reached the full backup's last journal entry. Until then, its segments are skipped."""
 
-    async def begin(self, taken: int) -> None:
+    async def read_starting_position(self, taken: int) -> None:
         """Read the position of the full backup's last journal entry, where the replay starts."""
         self._keys_until = self._users_until = taken
         self._checkpoint = await self._journal.read_newest() or JOURNAL_START_CHECKPOINT
@@ -218,7 +218,9 @@ class _SegmentReplayer:
         # The identity store and key store registry in the segments come from the shared database, which can be ahead of
         # this host's files. So start from the database's versions.
         with suppress(ReplayStoppedError):
-            self._files.apply({}, {row[0]: row[1] for row in await self._database.fetch(_SELECT_SEALED_STORES)}, 0)
+            self._files.apply(
+                {}, {row[0]: row[1] for row in await self._database.fetch(_SELECT_ENCRYPTED_STORES_SQL)}, 0
+            )
 
     async def apply_chain(self, segments: Iterator[Segment], until: int | None) -> bool:
         """Apply the changes in these consecutive segments that are newer than the full backup.
@@ -231,11 +233,11 @@ class _SegmentReplayer:
                 continue
             for entry in entries:
                 if until is not None and entry.time > until:
-                    return await self._stop_at(until, segment)
+                    return await self._stop_at_time(until, segment)
                 self._pending_entries.append(entry)
             if until is not None and segment.time > until:
                 if segment.is_complete:
-                    return await self._stop_at(until, segment)
+                    return await self._stop_at_time(until, segment)
                 await self._apply_pending_entries()  # the next segment may still have entries from before that time
                 continue
             await self._apply_segment(segment)
@@ -250,7 +252,7 @@ class _SegmentReplayer:
             await self._journal.discard_pending()
         for name, sealed in self._files.replaced_stores.items():
             values = (parse_header(sealed).generation, sealed, name)
-            await self._database.write(partial(_execute_statement, _UPDATE_SEALED_STORE, values))
+            await self._database.write(partial(_execute_statement, _UPDATE_ENCRYPTED_STORE_SQL, values))
         version = self._files.state.version
         return ReplayReport(self._key_changes, self._keys_until, self._users_until, version, stopped_by)
 
@@ -278,7 +280,7 @@ class _SegmentReplayer:
         if segment.is_complete and not self._pending_entries:
             self._keys_until = max(self._keys_until, segment.time)
 
-    async def _stop_at(self, until: int, first_later: Segment) -> bool:
+    async def _stop_at_time(self, until: int, first_later: Segment) -> bool:
         await self._apply_pending_entries()
         if not self._pending_entries:
             self._keys_until = until

@@ -21,10 +21,10 @@ from keystead.persistence import sealed_file, shared_store
 from keystead.persistence.domain_directory import INSTALLING_TOKEN_FILE, DomainDirectory
 from keystead.primitives.labels import Label
 from keystead.primitives.randomness import SystemRandomness
-from keystead.services.coordinator.continuous_backup.host_files import SERVICE_BY_SEALED_STORE
+from keystead.services.coordinator.continuous_backup.host_files import SERVICE_BY_ENCRYPTED_STORE
 
 _DOCUMENT_FILE_NAME_PATTERN: Final = re.compile(r"token-[0-9]{8}|promise-[0-9]{8}-[0-9a-f]{32}")
-_SEALED_STORE_LABELS: Final = {
+_ENCRYPTION_LABEL_BY_STORE: Final = {
     shared_store.IDENTITY_STORE_NAME: Label.CREDENTIALS,
     shared_store.KEY_STORE_REGISTRY_NAME: Label.KEY_STORES,
 }
@@ -61,15 +61,15 @@ class FileReplayer:
         self._documents = _StagedDocuments(HostDisk(directory / DOMAIN_DIRECTORY, public=True))
         self._domain = DomainDirectory(self._documents, domain)
         self._backup_state = self.state = self._domain.state
-        self._own_modules = _list_own_modules(directory, self.state)
-        self._store_times = dict.fromkeys(SERVICE_BY_SEALED_STORE, taken)
+        self._own_modules = _list_local_module_ids(directory, self.state)
+        self._store_times = dict.fromkeys(SERVICE_BY_ENCRYPTED_STORE, taken)
         self.replaced_stores: dict[str, bytes] = {}
         """The new content of each sealed store that was replaced, by name."""
 
     def list_domain_keys(self) -> set[bytes]:
         """Return the IDs of all domain keys in the documents, including destroyed ones and one that is being added."""
         known = {key.id for key in self.state.domain_keys} | {key.id for key in self.state.dropped}
-        return known | _list_added_keys(self._documents.disk.read(INSTALLING_TOKEN_FILE), self.state)
+        return known | _list_added_domain_keys(self._documents.disk.read(INSTALLING_TOKEN_FILE), self.state)
 
     def apply(self, documents: Mapping[str, bytes], registers: Mapping[str, bytes], time: int) -> None:
         """Write the domain documents, identity store and key store registry from one backup segment.
@@ -79,12 +79,12 @@ class FileReplayer:
         state = self._stage_documents(documents)
         newer = {name: sealed for name, sealed in registers.items() if self._is_newer_store(name, sealed, time)}
         for name, sealed in newer.items():
-            self._require_key(name, sealed)
+            self._require_decryptable_store(name, sealed)
         for name, content in self._documents.files.items():
             self._documents.disk.write(name, content)
         self._documents.files.clear()
         for name, sealed in newer.items():
-            self._open_service_disk(name).write(sealed_file.format_sealed_file_name(name), sealed)
+            self._open_service_directory(name).write(sealed_file.format_sealed_file_name(name), sealed)
             self._store_times[name] = time
         self.state = state
         self.replaced_stores |= newer
@@ -107,7 +107,7 @@ class FileReplayer:
         self._require_usable_modules(state)
         # Keep a half-installed domain token only if it adds a domain key, because key records may already use that key.
         # For any other change, it is better that operators request it again.
-        if _list_added_keys(documents.get(INSTALLING_TOKEN_FILE), state):
+        if _list_added_domain_keys(documents.get(INSTALLING_TOKEN_FILE), state):
             self._documents.write(INSTALLING_TOKEN_FILE, documents[INSTALLING_TOKEN_FILE])
         return state
 
@@ -120,9 +120,9 @@ class FileReplayer:
             raise ReplayStoppedError(f"all modules of the full backup were removed; {_NEWER_BACKUP_ADVICE}")
 
     def _is_newer_store(self, name: str, sealed: bytes, time: int) -> bool:
-        if name not in SERVICE_BY_SEALED_STORE:
+        if name not in SERVICE_BY_ENCRYPTED_STORE:
             return False
-        present = self._open_service_disk(name).read(sealed_file.format_sealed_file_name(name))
+        present = self._open_service_directory(name).read(sealed_file.format_sealed_file_name(name))
         if present is None:
             return time > self._store_times[name]
         try:
@@ -132,23 +132,23 @@ class FileReplayer:
         # A store that is not shared between hosts can stay at generation 0, so the time breaks the tie.
         return sealed != present and (new_generation, time) > (old_generation, self._store_times[name])
 
-    def _require_key(self, name: str, sealed: bytes) -> None:
-        disk = self._open_service_disk(name)
+    def _require_decryptable_store(self, name: str, sealed: bytes) -> None:
+        disk = self._open_service_directory(name)
         stopped = ReplayStoppedError(
             f"the register {name} has a new key, as after replace-keys; {_NEWER_BACKUP_ADVICE}"
         )
         if not any(map(disk.read, sealed_file.list_key_file_names(name))):
             raise stopped
         try:
-            sealed_file.SealedFile(disk, name, _SEALED_STORE_LABELS[name], SystemRandomness()).unseal(sealed)
+            sealed_file.SealedFile(disk, name, _ENCRYPTION_LABEL_BY_STORE[name], SystemRandomness()).unseal(sealed)
         except (FormatError, SealError):
             raise stopped from None
 
-    def _open_service_disk(self, name: str) -> HostDisk:
-        return HostDisk(self._directory / SERVICE_BY_SEALED_STORE[name])
+    def _open_service_directory(self, name: str) -> HostDisk:
+        return HostDisk(self._directory / SERVICE_BY_ENCRYPTED_STORE[name])
 
 
-def _list_own_modules(directory: Path, state: DomainState) -> set[ModuleId]:
+def _list_local_module_ids(directory: Path, state: DomainState) -> set[ModuleId]:
     """Return the IDs of the security modules whose files are in a data directory."""
     link_key = directory / service_names.locate_operator_key(service_names.LINK)
     # Member names start with the host's name, which is the operator name of its link service. Modules that were created
@@ -160,7 +160,7 @@ def _list_own_modules(directory: Path, state: DomainState) -> set[ModuleId]:
     return set(filter(None, found))
 
 
-def _list_added_keys(token: bytes | None, state: DomainState) -> set[bytes]:
+def _list_added_domain_keys(token: bytes | None, state: DomainState) -> set[bytes]:
     """Return the IDs of the domain keys that a pending domain token would add.
 
     The token is not verified here; the coordinator does that later.

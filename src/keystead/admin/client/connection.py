@@ -29,10 +29,13 @@ if TYPE_CHECKING:
 
 CLIENT_PACKAGES: Final = ("aws-encryption-sdk", "botocore", "six")
 """The packages of the ``client`` extra."""
-_CHECK_CREDENTIALS: Final = (errors.ForbiddenError, "check the credentials, the region and this computer's clock")
-_CHECK_STATE: Final = (errors.ForbiddenError, "see the key's state with keystead key show")
-_RETRY_LATER: Final = (errors.UnreachableError, "check whether the change was made, and try again later")
-_EXPLANATIONS: Final[Mapping[str, tuple[type[errors.OperatorError], str]]] = {
+_CREDENTIALS_ERROR_AND_ADVICE: Final = (
+    errors.ForbiddenError,
+    "check the credentials, the region and this computer's clock",
+)
+_KEY_STATE_ERROR_AND_ADVICE: Final = (errors.ForbiddenError, "see the key's state with keystead key show")
+_TEMPORARY_ERROR_AND_ADVICE: Final = (errors.UnreachableError, "check whether the change was made, and try again later")
+_ERROR_AND_ADVICE_BY_CODE: Final[Mapping[str, tuple[type[errors.OperatorError], str]]] = {
     "AccessDeniedException": (
         errors.ForbiddenError,
         "ask for that permission in the policy that the message names; see docs/how-to/users-and-roles.md",
@@ -42,18 +45,18 @@ _EXPLANATIONS: Final[Mapping[str, tuple[type[errors.OperatorError], str]]] = {
         errors.ForbiddenError,
         "use keystead key enable, or keystead key reinstate if it is suspended",
     ),
-    "KMSInvalidStateException": _CHECK_STATE,
+    "KMSInvalidStateException": _KEY_STATE_ERROR_AND_ADVICE,
     "InvalidKeyUsageException": (errors.ForbiddenError, "use a key with the spec SYMMETRIC_DEFAULT"),
     "UnsupportedOperationException": (errors.ForbiddenError, "see the key's spec and origin with keystead key show"),
     "LimitExceededException": (errors.ForbiddenError, "see docs/reference/resource-quotas.md"),
     "MalformedPolicyDocumentException": (errors.ForbiddenError, "correct the policy"),
     "ValidationException": (errors.ForbiddenError, "correct the value that the message names"),
-    "UnrecognizedClientException": _CHECK_CREDENTIALS,
-    "InvalidSignatureException": _CHECK_CREDENTIALS,
+    "UnrecognizedClientException": _CREDENTIALS_ERROR_AND_ADVICE,
+    "InvalidSignatureException": _CREDENTIALS_ERROR_AND_ADVICE,
     "ExpiredTokenException": (errors.ForbiddenError, "get new credentials"),
     "ThrottlingException": (errors.UnreachableError, "try again later; see docs/reference/request-quotas.md"),
-    "DependencyTimeoutException": _RETRY_LATER,
-    "KMSInternalException": _RETRY_LATER,
+    "DependencyTimeoutException": _TEMPORARY_ERROR_AND_ADVICE,
+    "KMSInternalException": _TEMPORARY_ERROR_AND_ADVICE,
 }
 """For each error code of the service: the exception type, which sets the exit status, and the advice to print."""
 
@@ -82,7 +85,9 @@ def connect(options: ConnectionOptions) -> Iterator["KmsClient"]:
     try:
         yield create_client(options, user_agent="keystead")
     except errors.ServiceError as error:
-        kind, next_step = _EXPLANATIONS.get(error.code, (errors.OperatorError, "see docs/reference/errors.md"))
+        kind, next_step = _ERROR_AND_ADVICE_BY_CODE.get(
+            error.code, (errors.OperatorError, "see docs/reference/errors.md")
+        )
         raise kind(f"the service rejected the request: {error}".rstrip("."), next_step) from None
 
 
@@ -99,7 +104,7 @@ def create_client(options: ConnectionOptions, *, user_agent: str) -> "KmsClient"
         url, region = _require_configured_endpoint(profile, options, SETUP_ADVICE)
         credentials, version = profile.credentials, profile.choose_signature_version()
     else:
-        local, root = _read_own_directory(profile, options, SETUP_ADVICE)
+        local, root = _read_local_root_credentials(profile, options, SETUP_ADVICE)
         url, region = local.url, options.region or local.region
         credentials, version = Credentials(root.access_key_id, root.secret_access_key), "v4"
     return KmsClient(
@@ -129,7 +134,7 @@ def choose_data_directory(options: ConnectionOptions) -> Path:
     return options.data or Path(os.environ.get("KEYSTEAD_DATA") or DEFAULT_DATA_DIRECTORY)
 
 
-def _read_own_directory(
+def _read_local_root_credentials(
     profile: "AwsProfile", options: ConnectionOptions, advice: str
 ) -> tuple[endpoint.Endpoint, endpoint.RootCredentials]:
     """Return the endpoint and the root user's access key of the caller's ``keystead up`` directory."""

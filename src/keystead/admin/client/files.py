@@ -16,10 +16,10 @@ from keystead.admin.client.connection import ConnectionOptions, connect
 from keystead.admin.client.key_names import expand_key_name
 from keystead.admin.client.output_file import create_output_file
 from keystead.admin.output.rich_console import create_transfer_bar
-from keystead.host.terminal import ExitStatus, open_standard_files, print_json, print_message
+from keystead.host.terminal import ExitStatus, print_json, print_message, reopen_closed_standard_streams
 
-STANDARD_STREAM: Final = "-"
-_MIN_PROGRESS_BYTES: Final = 4 * 1024 * 1024
+STANDARD_STREAM_ARGUMENT: Final = "-"
+_MIN_BYTES_FOR_PROGRESS_BAR: Final = 4 * 1024 * 1024
 """Shorter inputs take no noticeable time, and get no progress bar."""
 _CONTROL_CHARACTER_PATTERN: Final = re.compile(rb"[\x00-\x08\x0b\x0c\x0e-\x1f\x7f]|\xc2[\x80-\x9f]")
 """Matches the control characters of UTF-8 text, except for tabs and line ends."""
@@ -41,23 +41,23 @@ class FileOptions(msgspec.Struct, frozen=True, kw_only=True):
 
 def encrypt_file(connection: ConnectionOptions, options: FileOptions) -> int:
     """Encrypt a file or standard input."""
-    if options.output == STANDARD_STREAM and os.isatty(_STDOUT_DESCRIPTOR):
+    if options.output == STANDARD_STREAM_ARGUMENT and os.isatty(_STDOUT_DESCRIPTOR):
         raise errors.UsageError("refusing to write encrypted data to a terminal", "name a file with --output")
     for name in options.context:
         if name.startswith(_RESERVED_CONTEXT_PREFIX):
             raise errors.UsageError(f"the AWS Encryption SDK reserves the context name {name}", "choose another name")
     try:
-        return _convert(connection, options, messages.encrypt_stream, "encrypted")
+        return _encrypt_or_decrypt(connection, options, messages.encrypt_stream, "encrypted")
     except errors.FormatError as error:
         raise errors.UsageError(f"cannot encrypt with this context: {error}", "shorten --context") from None
 
 
 def decrypt_file(connection: ConnectionOptions, options: FileOptions) -> int:
     """Decrypt a file or standard input."""
-    if options.source == STANDARD_STREAM and os.isatty(_STDIN_DESCRIPTOR):
+    if options.source == STANDARD_STREAM_ARGUMENT and os.isatty(_STDIN_DESCRIPTOR):
         raise errors.UsageError("refusing to read encrypted data from a terminal", "name the file to decrypt")
     try:
-        return _convert(connection, options, messages.decrypt_stream, "decrypted")
+        return _encrypt_or_decrypt(connection, options, messages.decrypt_stream, "decrypted")
     except errors.FormatError as error:
         result = "discard any output" if _is_stream(options.output) else "no file was written"
         raise errors.OperatorError(
@@ -65,15 +65,15 @@ def decrypt_file(connection: ConnectionOptions, options: FileOptions) -> int:
         ) from None
 
 
-def _convert(
+def _encrypt_or_decrypt(
     connection: ConnectionOptions,
     options: FileOptions,
-    transform: Callable[[messages.Source, messages.DataKeyProvider], Iterator[bytes]],
+    transform: Callable[[messages.ByteReader, messages.DataKeyProvider], Iterator[bytes]],
     result: str,
 ) -> int:
-    if options.as_json and options.output == STANDARD_STREAM:
+    if options.as_json and options.output == STANDARD_STREAM_ARGUMENT:
         raise errors.UsageError("with --json, the data cannot also go to standard output", "name a file with --output")
-    open_standard_files()
+    reopen_closed_standard_streams()
     with _open_source(options.source) as source, connect(connection) as client, _open_output(options) as target:
         key = None if options.key is None else expand_key_name(options.key)
         keys = messages.DataKeyProvider(client, key, options.context)
@@ -81,7 +81,7 @@ def _convert(
         write(transform(source, keys), source, target)
     if options.as_json:
         print_json({"output": options.output, "key": keys.key_arn, "input_bytes": source.bytes_read})
-    elif options.output != STANDARD_STREAM:
+    elif options.output != STANDARD_STREAM_ARGUMENT:
         print_message(f"{result} with {keys.key_arn}: {options.output}")
     return ExitStatus.DONE
 
@@ -93,7 +93,7 @@ def _write_with_progress(chunks: Iterator[bytes], source: "_CountingSource", tar
         for chunk in chunks:
             target.write(chunk)
             bar.update(task, completed=source.bytes_read)
-            if not is_shown and source.bytes_read >= _MIN_PROGRESS_BYTES:
+            if not is_shown and source.bytes_read >= _MIN_BYTES_FOR_PROGRESS_BAR:
                 stack.enter_context(bar)
                 is_shown = True
 
@@ -131,7 +131,7 @@ class _CountingSource:
 @contextmanager
 def _open_source(source: str) -> Iterator[_CountingSource]:
     try:
-        descriptor = os.dup(_STDIN_DESCRIPTOR) if source == STANDARD_STREAM else os.open(source, os.O_RDONLY)
+        descriptor = os.dup(_STDIN_DESCRIPTOR) if source == STANDARD_STREAM_ARGUMENT else os.open(source, os.O_RDONLY)
     except OSError as error:
         raise _build_read_error(source, error) from None
     try:
@@ -147,12 +147,12 @@ def _build_read_error(source: str, error: OSError) -> errors.OperatorError:
 
 
 def _describe_source(source: str) -> str:
-    return "standard input" if source == STANDARD_STREAM else source
+    return "standard input" if source == STANDARD_STREAM_ARGUMENT else source
 
 
 def _is_stream(output: str) -> bool:
     """Return whether the output is standard output, a pipe, or a device such as /dev/null."""
-    return output == STANDARD_STREAM or Path(output).is_fifo() or Path(output).is_char_device()
+    return output == STANDARD_STREAM_ARGUMENT or Path(output).is_fifo() or Path(output).is_char_device()
 
 
 @contextmanager
@@ -166,7 +166,7 @@ def _open_output(options: FileOptions) -> Iterator[BinaryIO]:
             yield file
         return
     try:
-        with open(os.dup(_STDOUT_DESCRIPTOR) if output == STANDARD_STREAM else output, "wb") as stream:  # noqa: PTH123
+        with open(os.dup(_STDOUT_DESCRIPTOR) if output == STANDARD_STREAM_ARGUMENT else output, "wb") as stream:  # noqa: PTH123
             yield stream
     except OSError as error:
         raise errors.OperatorError(

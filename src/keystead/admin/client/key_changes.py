@@ -23,7 +23,7 @@ from keystead.primitives.digest import sha256
 if TYPE_CHECKING:
     from keystead.admin.client.kms_client import KmsClient
 
-_EXTRA_PERMISSIONS: Final[Mapping[str, tuple[str, ...]]] = {
+_PERMISSIONS_BY_RESTRICTED_ACTION: Final[Mapping[str, tuple[str, ...]]] = {
     "shred": ("keystead:ShredKey",),
     "suspend": ("keystead:SuspendKey", "keystead:ReinstateKey"),
 }
@@ -31,7 +31,7 @@ _EXTRA_PERMISSIONS: Final[Mapping[str, tuple[str, ...]]] = {
 _MIN_DELETION_WINDOW_DAYS: Final = 7
 
 
-class NewKey(msgspec.Struct, frozen=True, kw_only=True):
+class CreateKeyOptions(msgspec.Struct, frozen=True, kw_only=True):
     """The options of ``keystead key create``. None means the default of the service."""
 
     name: str
@@ -50,7 +50,7 @@ def read_policy_file(path: Path) -> str:
         raise errors.ForbiddenError(f"{path}, {error}", "save the file as UTF-8") from None
 
 
-def create_key(options: ConnectionOptions, key: NewKey, *, as_json: bool) -> int:
+def create_key(options: ConnectionOptions, key: CreateKeyOptions, *, as_json: bool) -> int:
     """Create a key with an alias, and print its ARN.
 
     This calls CreateKey and then CreateAlias. The extension Keystead.CreateKey would do both in one request, but if the
@@ -119,7 +119,7 @@ def _build_name_taken_error(name: str) -> errors.OperatorError:
     )
 
 
-def change_key(options: ConnectionOptions, key: str, operation: str, result: str, *, as_json: bool) -> int:
+def run_key_operation(options: ConnectionOptions, key: str, operation: str, result: str, *, as_json: bool) -> int:
     """Call a KMS operation whose only parameter is the key ID, such as DisableKey, and report the result.
 
     ``result`` is the word for the report, such as "disabled".
@@ -127,7 +127,7 @@ def change_key(options: ConnectionOptions, key: str, operation: str, result: str
     with connect(options) as client:
         key_id = resolve_key(client, key)
         client.request(operation, KeyId=key_id)
-    return _report(key_id, result, f"{key} is {result}", as_json=as_json)
+    return _print_result(key_id, result, f"{key} is {result}", as_json=as_json)
 
 
 def allow_action(options: ConnectionOptions, key: str, action: str, *, as_json: bool) -> int:
@@ -136,13 +136,13 @@ def allow_action(options: ConnectionOptions, key: str, action: str, *, as_json: 
         key_id, caller = resolve_key(client, key), client.get_caller_identity().arn
         policy = json.loads(client.request("GetKeyPolicy", KeyId=key_id)["Policy"])
         statements = policy["Statement"] if isinstance(policy["Statement"], list) else [policy["Statement"]]
-        permissions = list(_EXTRA_PERMISSIONS[action])
+        permissions = list(_PERMISSIONS_BY_RESTRICTED_ACTION[action])
         statement = {"Effect": "Allow", "Principal": {"AWS": caller}, "Action": permissions, "Resource": "*"}
         if statement not in statements:
             policy["Statement"] = [*statements, statement]
             client.request("PutKeyPolicy", KeyId=key_id, Policy=json.dumps(policy, ensure_ascii=False))
     message = f"the policy of {key} allows {' and '.join(permissions)} for {caller}"
-    return _report(key_id, "allowed", message, as_json=as_json)
+    return _print_result(key_id, "allowed", message, as_json=as_json)
 
 
 def shred_key(options: ConnectionOptions, key: str, *, confirmed: bool, as_json: bool) -> int:
@@ -151,10 +151,10 @@ def shred_key(options: ConnectionOptions, key: str, *, confirmed: bool, as_json:
         key_id = resolve_key(client, key)
         _require_permission(client, key, key_id, "shred")
         warning = "Nobody can undo this, and all data that is encrypted under the key is lost."
-        _require_confirmation(f"Shred {_describe(client, key, key_id)}? {warning}", confirmed=confirmed)
+        _require_confirmation(f"Shred {_format_key_description(client, key, key_id)}? {warning}", confirmed=confirmed)
         client.request("Keystead.ShredKey", KeyId=key_id)
     detail = "old backups can restore it until the operators drop the domain key; see docs/how-to/shred-a-key.md"
-    return _report(key_id, "shredded", f"{key} is shredded", detail, as_json=as_json)
+    return _print_result(key_id, "shredded", f"{key} is shredded", detail, as_json=as_json)
 
 
 def suspend_with_public_key(options: ConnectionOptions, key: str, file: Path, *, confirmed: bool, as_json: bool) -> int:
@@ -167,7 +167,7 @@ def suspend_with_public_key(options: ConnectionOptions, key: str, file: Path, *,
     with connect(options) as client:
         key_id = resolve_key(client, key)
         warning = f"If you lose the private key for {file}, all data that is encrypted under the key is lost."
-        _require_confirmation(f"Suspend {_describe(client, key, key_id)}? {warning}", confirmed=confirmed)
+        _require_confirmation(f"Suspend {_format_key_description(client, key, key_id)}? {warning}", confirmed=confirmed)
         # The permission is not checked in advance, because a policy can make it depend on the public key.
         try:
             client.request("Keystead.SuspendKey", KeyId=key_id, PublicKey=public_key)
@@ -176,7 +176,7 @@ def suspend_with_public_key(options: ConnectionOptions, key: str, file: Path, *,
                 raise
             raise _build_permission_error(key, "suspend", error.message) from None
     detail = f"to use it again: keystead key reinstate {shlex.quote(key)} --private-key FILE"
-    return _report(key_id, "suspended", f"{key} is suspended", detail, as_json=as_json)
+    return _print_result(key_id, "suspended", f"{key} is suspended", detail, as_json=as_json)
 
 
 def suspend_to_file(options: ConnectionOptions, key: str, file: Path, *, confirmed: bool, as_json: bool) -> int:
@@ -187,13 +187,15 @@ def suspend_to_file(options: ConnectionOptions, key: str, file: Path, *, confirm
         key_id = resolve_key(client, key)
         _require_permission(client, key, key_id, "suspend")
         warning = f"If you lose {file}, all data that is encrypted under the key is lost."
-        _require_confirmation(f"Suspend {_describe(client, key, key_id)}? {warning}", confirmed=confirmed)
+        _require_confirmation(f"Suspend {_format_key_description(client, key, key_id)}? {warning}", confirmed=confirmed)
         with create_output_file(file, overwrite=False, advice=advice) as output:
             output.write(b64decode(client.request("Keystead.HandOverKey", KeyId=key_id)["SealedKey"]))
         # The service deletes its copy at this point, so the digest is taken from the file, which is durable by now.
         client.request("Keystead.ConfirmHandover", KeyId=key_id, SealedKeyDigest=sha256(_read_file(file)).hex())
     detail = f"to use it again: {shlex.join(('keystead', 'key', 'reinstate', key, '--sealed-key', str(file)))}"
-    return _report(key_id, "suspended", f"{key} is suspended, and {file} is its only copy", detail, as_json=as_json)
+    return _print_result(
+        key_id, "suspended", f"{key} is suspended, and {file} is its only copy", detail, as_json=as_json
+    )
 
 
 def reinstate_key(options: ConnectionOptions, key: str, file: Path, *, is_private_key: bool, as_json: bool) -> int:
@@ -202,12 +204,16 @@ def reinstate_key(options: ConnectionOptions, key: str, file: Path, *, is_privat
     with connect(options) as client:
         key_id = resolve_key(client, key)
         _require_permission(client, key, key_id, "suspend", "keystead:ReinstateKey")
-        secret = {"LockKey": _unlock(client, key_id, file, content)} if is_private_key else {"SealedKey": content}
+        secret = (
+            {"LockKey": _decrypt_reinstatement_secret(client, key_id, file, content)}
+            if is_private_key
+            else {"SealedKey": content}
+        )
         state = client.request("Keystead.ReinstateKey", KeyId=key_id, **secret)["KeyState"]
-    return _report(key_id, "reinstated", f"{key} is reinstated, and its state is {state}", as_json=as_json)
+    return _print_result(key_id, "reinstated", f"{key} is reinstated, and its state is {state}", as_json=as_json)
 
 
-def _unlock(client: "KmsClient", key_id: str, file: Path, private_key: bytes) -> bytes:
+def _decrypt_reinstatement_secret(client: "KmsClient", key_id: str, file: Path, private_key: bytes) -> bytes:
     """Return the secret that reinstates a suspended key, by decrypting it with the owner's private key."""
     lock = client.request("Keystead.DescribeSuspension", KeyId=key_id).get("Lock")
     if lock is None:
@@ -215,7 +221,7 @@ def _unlock(client: "KmsClient", key_id: str, file: Path, private_key: bytes) ->
             f"{key_id} is not suspended with a public key", "if it was suspended to a file, use --sealed-key"
         )
     try:
-        return owner_keys.decrypt_lock(private_key, b64decode(lock), lambda: _ask_passphrase(file))
+        return owner_keys.decrypt_suspension_key(private_key, b64decode(lock), lambda: _ask_passphrase(file))
     except errors.Refusal as error:
         raise errors.ForbiddenError(
             f"cannot use {file}: {error}", "name the private key whose public key suspended the key"
@@ -234,14 +240,14 @@ def _require_permission(client: "KmsClient", key: str, key_id: str, action: str,
 
     This is checked first, so that the user is not asked to confirm an action that would then be denied.
     """
-    permissions = [permission or _EXTRA_PERMISSIONS[action][0]]
+    permissions = [permission or _PERMISSIONS_BY_RESTRICTED_ACTION[action][0]]
     (decision,) = client.request("Keystead.CheckPermissions", KeyId=key_id, Actions=permissions)["Permissions"]
     if not decision["IsAllowed"]:
         raise _build_permission_error(key, action, decision.get("Reason"))
 
 
 def _build_permission_error(key: str, action: str, reason: str | None) -> errors.OperatorError:
-    permissions = " and ".join(_EXTRA_PERMISSIONS[action])
+    permissions = " and ".join(_PERMISSIONS_BY_RESTRICTED_ACTION[action])
     command = shlex.join(("keystead", "key", "allow", key, action))
     return errors.ForbiddenError(
         f"nothing was changed: {reason}",
@@ -256,7 +262,7 @@ def _require_confirmation(question: str, *, confirmed: bool) -> None:
         )
 
 
-def _describe(client: "KmsClient", key: str, key_id: str) -> str:
+def _format_key_description(client: "KmsClient", key: str, key_id: str) -> str:
     """Name a key with its ID and the endpoint, because the same name can exist in several installations."""
     return f"{key if key == key_id else f'{key} ({key_id})'} at {client.endpoint}"
 
@@ -270,7 +276,7 @@ def _read_file(path: Path) -> bytes:
         ) from None
 
 
-def _report(key_id: str, result: str, *message: str, as_json: bool) -> int:
+def _print_result(key_id: str, result: str, *message: str, as_json: bool) -> int:
     if as_json:
         print_json({"id": key_id.rpartition("/")[2], "result": result})
     print_message(*message)

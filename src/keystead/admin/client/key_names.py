@@ -10,7 +10,7 @@ if TYPE_CHECKING:
 
 ALIAS_PREFIX: Final = "alias/"
 _KEY_ID_PATTERN: Final = re.compile(r"(arn:.*:key/)?([0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}|mrk-[0-9a-f]{32})")
-_NEW_NAME_PATTERN: Final = re.compile(r"(?!aws/)[A-Za-z0-9/_-]{1,250}")
+_VALID_KEY_NAME_PATTERN: Final = re.compile(r"(?!aws/)[A-Za-z0-9/_-]{1,250}")
 
 
 def expand_key_name(key: str) -> str:
@@ -21,7 +21,7 @@ def expand_key_name(key: str) -> str:
 def build_new_alias(name: str) -> str:
     """Return the alias for a new key; raises UsageError."""
     bare = name.removeprefix(ALIAS_PREFIX)
-    if not _NEW_NAME_PATTERN.fullmatch(bare) or _KEY_ID_PATTERN.fullmatch(bare):
+    if not _VALID_KEY_NAME_PATTERN.fullmatch(bare) or _KEY_ID_PATTERN.fullmatch(bare):
         raise UsageError(
             f"{name!r} cannot be the name of a key",
             "use up to 250 letters, digits and the characters / _ -, but not a key ID or the prefix aws/",

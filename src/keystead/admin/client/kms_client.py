@@ -24,7 +24,9 @@ _RESPONSE_TIMEOUT_SECONDS: Final = 30
 _MAX_THROTTLED_ATTEMPTS: Final = 8
 _INITIAL_RETRY_DELAY_SECONDS: Final = 0.2
 _MAX_RETRY_DELAY_SECONDS: Final = 2.0
-_GET_CALLER_IDENTITY_BODY: Final = f"Action=GetCallerIdentity&Version={decoding.API_VERSIONS[decoding.STS]}".encode()
+_GET_CALLER_IDENTITY_BODY: Final = (
+    f"Action=GetCallerIdentity&Version={decoding.API_VERSIONS[decoding.STS_SERVICE_NAME]}".encode()
+)
 
 
 class CallerIdentity(msgspec.Struct, frozen=True, rename="pascal"):
@@ -102,7 +104,7 @@ class KmsClient:
         if status == HTTPStatus.OK and {"Arn", "Account"} <= fields.keys():
             return CallerIdentity(fields["Arn"], fields["Account"], self.region, self.endpoint)
         if "Code" not in fields:
-            raise self._build_foreign_endpoint_error()
+            raise self._build_wrong_endpoint_error()
         message = f"the service rejected the request: {fields['Code']}: {fields.get('Message', '')}"
         raise ForbiddenError(message, "check the credentials and the region of the profile")
 
@@ -120,9 +122,9 @@ class KmsClient:
                 f"{self.endpoint} responded with HTTP status {response.status}",
                 "a requested change may still have been made: check before you retry",
             )
-        raise self._build_foreign_endpoint_error()
+        raise self._build_wrong_endpoint_error()
 
-    def _build_foreign_endpoint_error(self) -> OperatorError:
+    def _build_wrong_endpoint_error(self) -> OperatorError:
         return OperatorError(
             f"{self.endpoint} does not look like a Keystead endpoint", "check the profile's endpoint_url"
         )

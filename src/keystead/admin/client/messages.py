@@ -24,7 +24,7 @@ _MAX_DATA_KEYS: Final = 32
 _MISSING_KEY_REASON: Final = "the resource does not exist in this Region"
 
 
-class Source(Protocol):
+class ByteReader(Protocol):
     """The input of a stream."""
 
     def read(self, size: int, /) -> bytes:
@@ -85,7 +85,9 @@ class DataKeyProvider(MasterKeyProvider):  # type: ignore[misc]  # the library h
                     "Decrypt", KeyId=self._key, CiphertextBlob=blob, EncryptionContext=encryption_context
                 )
             except ServiceError as error:
-                failures.append(self._explain(error, entry.key_provider.key_info.decode(errors="replace")))
+                failures.append(
+                    self._convert_decrypt_error(error, entry.key_provider.key_info.decode(errors="replace"))
+                )
             else:
                 return self._build_data_key(response, blob)
         # Report "key not found" only if there is no other error, because a message can also name keys of other
@@ -93,7 +95,7 @@ class DataKeyProvider(MasterKeyProvider):  # type: ignore[misc]  # the library h
         failures.sort(key=lambda failure: isinstance(failure, NotFoundError))
         raise failures[0] if failures else FormatError("it has no data key that a KMS key encrypts")
 
-    def _explain(self, error: ServiceError, arn: str) -> KeysteadError:
+    def _convert_decrypt_error(self, error: ServiceError, arn: str) -> KeysteadError:
         if error.code == "IncorrectKeyException":
             return ForbiddenError(
                 f"the input was encrypted with {arn}, not with {self._key}", "check the file and --key"
@@ -120,7 +122,7 @@ class DataKeyProvider(MasterKeyProvider):  # type: ignore[misc]  # the library h
         raise exceptions.InvalidKeyIdError(key_id)
 
 
-def encrypt_stream(source: Source, keys: DataKeyProvider) -> Iterator[bytes]:
+def encrypt_stream(source: ByteReader, keys: DataKeyProvider) -> Iterator[bytes]:
     """Encrypt the input in chunks, in the AWS Encryption SDK's message format and with its default algorithms.
 
     Raises FormatError for an invalid encryption context.
@@ -133,7 +135,7 @@ def encrypt_stream(source: Source, keys: DataKeyProvider) -> Iterator[bytes]:
         raise FormatError(str(error)) from None
 
 
-def decrypt_stream(source: Source, keys: DataKeyProvider) -> Iterator[bytes]:
+def decrypt_stream(source: ByteReader, keys: DataKeyProvider) -> Iterator[bytes]:
     """Decrypt an AWS Encryption SDK message, and yield the plaintext in chunks.
 
     The signature is verified last, so the plaintext can be trusted only once the iteration ends without an error.

@@ -33,7 +33,7 @@ def create_output_file(path: Path, *, overwrite: bool, advice: str) -> Iterator[
         raise ForbiddenError(f"{path} is not a regular file", "name a file to write")
     temporary = path.with_name(f".keystead-{SystemRandomness().token(_TEMPORARY_NAME_BYTES).hex()}.tmp")
     try:
-        with open(_open_hidden_file(temporary), "wb") as file:
+        with open(_open_temporary_file(temporary), "wb") as file:
             yield file
             file.flush()
             os.fsync(file.fileno())
@@ -57,7 +57,7 @@ def create_output_file(path: Path, *, overwrite: bool, advice: str) -> Iterator[
             temporary.unlink()
 
 
-def _open_hidden_file(temporary: Path) -> int:
+def _open_temporary_file(temporary: Path) -> int:
     """Open an unnamed file (``O_TMPFILE``), which vanishes even if this process is killed.
 
     If the file system does not support that, create the file ``temporary`` instead.

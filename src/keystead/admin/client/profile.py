@@ -13,7 +13,7 @@ from keystead.admin.login.http_requests import require_secure_url
 from keystead.errors import ForbiddenError, NotFoundError
 
 SETUP_ADVICE: Final = 'choose a configured --profile, or on the Keystead host run: eval "$(keystead env)"'
-_METADATA_PROVIDERS: Final = ("iam-role", "container-role")
+_INSTANCE_CREDENTIAL_PROVIDERS: Final = ("iam-role", "container-role")
 """botocore's names for the credential providers that query the metadata services of EC2 and ECS."""
 _AWS_HOST_PATTERN: Final = re.compile(
     r"(^|\.)(kms|sts)(-fips)?\.([a-z0-9-]+\.)*(amazonaws\.(com|com\.cn|eu)|api\.aws|api\.amazonwebservices\.com\.cn)\.?$"
@@ -32,8 +32,8 @@ class AwsProfile:
         try:
             # The mode "auto" would ask the instance metadata service for its region.
             session.set_config_variable("defaults_mode", "legacy")
-            session.register("before-send", self._require_identity_service)
-            for provider in _METADATA_PROVIDERS:
+            session.register("before-send", self._block_requests_to_aws)
+            for provider in _INSTANCE_CREDENTIAL_PROVIDERS:
                 # Disabled rather than removed, because a profile's credential_source refers to the same objects.
                 session.get_component("credential_provider").get_provider(provider).load = lambda: None
             self.endpoint = self._find_endpoint("kms")
@@ -66,7 +66,7 @@ class AwsProfile:
         is_aws = configured == default or _AWS_HOST_PATTERN.search(urlsplit(configured).hostname or "")
         return None if is_aws else str(configured)
 
-    def _require_identity_service(self, request: Any, event_name: str, **_: object) -> None:  # noqa: ANN401 - untyped
+    def _block_requests_to_aws(self, request: Any, event_name: str, **_: object) -> None:  # noqa: ANN401 - untyped
         """Raise ForbiddenError if botocore is about to fetch credentials from AWS.
 
         Only STS requests to a configured endpoint outside AWS are allowed, so that a profile can assume a role in

@@ -50,11 +50,11 @@ def build_member_removal(
     """
     leaving = find_module_id(state, name)
     if lost:
-        check_hsm_keys(state, (leaving,), loses_keys=loses_keys)
+        require_no_hsm_key_loss(state, (leaving,), loses_keys=loses_keys)
     return change_request.RemoveMember(leaving, lost)
 
 
-def check_hsm_keys(state: DomainState, leaving: Collection[bytes], *, loses_keys: bool) -> None:
+def require_no_hsm_key_loss(state: DomainState, leaving: Collection[bytes], *, loses_keys: bool) -> None:
     """Raise ForbiddenError if removing these modules may remove the only HSM that holds some customer keys.
 
     With ``loses_keys``, the operator accepts that loss, and nothing is raised.
@@ -93,7 +93,7 @@ def build_rules_change(state: DomainState, constitutional: str, routine: Sequenc
     ``constitutional`` is the default rule. Each entry of ``routine`` is the rule for one kind of change, as
     ``KIND=RULE``.
     """
-    kinds = {change_preview.format_request_kind(kind): kind for kind in quorum.ROUTINE_REQUEST_KINDS}
+    kinds = {change_preview.format_request_kind(kind): kind for kind in quorum.KEY_ROTATION_REQUEST_KINDS}
     rules = []
     for text in routine:
         kind, separator, words = text.partition("=")
@@ -102,7 +102,7 @@ def build_rules_change(state: DomainState, constitutional: str, routine: Sequenc
                 f"{kind!r} is not a kind of change that can have its own quorum rule; "
                 f"choose from: {', '.join(sorted(kinds))}"
             )
-        rules.append(quorum.RoutineRequestRule(kinds[kind], rule_syntax.parse_rule(words, state)))
+        rules.append(quorum.KeyRotationQuorumRule(kinds[kind], rule_syntax.parse_rule(words, state)))
     ordered = tuple(sorted(rules, key=lambda rule: rule.kind))
     return change_request.ChangeRules(quorum.QuorumRules(rule_syntax.parse_rule(constitutional, state), ordered))
 
@@ -112,7 +112,7 @@ def build_attributes_change(state: DomainState, name: str, attributes: Sequence[
 
     ``name`` may also be the full ID of a module or operator that is not in the domain yet.
     """
-    party_id, placement = _find_party_id(state, name), state.placement
+    party_id, placement = _find_module_or_operator_id(state, name), state.placement
     others = [entry for entry in placement.parties if entry.id != party_id]
     given = [PlacementAttributes(party_id, _parse_attributes(attributes))] if attributes else []
     parties = tuple(sorted((*others, *given), key=lambda entry: entry.id))
@@ -137,7 +137,7 @@ def _parse_attributes(texts: Sequence[str]) -> Attributes:
         ) from None
 
 
-def _find_party_id(state: DomainState, name: str) -> bytes:
+def _find_module_or_operator_id(state: DomainState, name: str) -> bytes:
     """Return the ID of the module or operator with this name or ID."""
     named: list[bytes] = [member.id for member in state.members if member.name == name]
     named += [operator.id for operator in state.operators if operator.name == name]
@@ -160,9 +160,9 @@ def build_domain_key_drop(
     """
     parked = frozenset(find_module_id(state, name) for name in park)
     if parked:
-        check_hsm_keys(state, parked, loses_keys=loses_keys)
+        require_no_hsm_key_loss(state, parked, loses_keys=loses_keys)
     dropping = find_domain_key(state, key)
-    offers = peers.collect_offers(dropping)
+    offers = peers.collect_proposed_sealing_keys(dropping)
     for member in state.members:
         if member.role is MemberRole.ACTIVE and member.id not in parked and member.id not in offers:
             raise FormatError(
@@ -206,7 +206,7 @@ def build_discard_damaged_change(peers: LocalServicesClient, keys: Sequence[str]
 
     Raises NotFoundError if one of the keys is not damaged.
     """
-    damage_by_key = {damaged.key: damaged for damaged in map(peers.find_damage, keys)}
+    damage_by_key = {damaged.key: damaged for damaged in map(peers.find_key_damage, keys)}
     return change_request.DiscardDamagedKeys(tuple(damage_by_key[key] for key in sorted(damage_by_key)))
 
 

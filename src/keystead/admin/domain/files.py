@@ -17,13 +17,13 @@ from keystead.core.encoding import MAX_DOCUMENT_BYTES, DocumentCodec
 from keystead.core.text import decode_text
 from keystead.errors import ForbiddenError, FormatError, NotFoundError, OperatorError
 from keystead.host import safe_paths
-from keystead.primitives.openssh import armor, dearmor, read_signer
+from keystead.primitives.openssh import armor, dearmor, read_signer_public_key
 
 T = TypeVar("T", bound=msgspec.Struct)
 
 REQUEST_SUFFIX: Final = ".request"
 SIGNATURE_SUFFIX: Final = ".sig"
-APPROVED_SUFFIX: Final = ".approved"
+APPROVED_REQUEST_SUFFIX: Final = ".approved"
 _PUBLIC_FILE_MODE: Final = 0o644
 _SECRET_FILE_MODE: Final = 0o600
 
@@ -36,7 +36,9 @@ def read_request(path: Path) -> tuple[bytes, ChangeRequest]:
 
 def read_approved_request(path: Path) -> ApprovedRequest:
     """Return an approved request; raises OperatorError."""
-    return _decode_document(path, read_document(path), change_request.APPROVED_CODEC, "an approved change request")
+    return _decode_document(
+        path, read_document(path), change_request.APPROVED_REQUEST_CODEC, "an approved change request"
+    )
 
 
 def read_signatures(paths: Sequence[Path]) -> tuple[OperatorSignature, ...]:
@@ -79,7 +81,7 @@ def append_suffix(path: Path, suffix: str) -> Path:
 def _read_signature(path: Path) -> OperatorSignature:
     try:
         signature = dearmor(decode_text(read_document(path)))
-        return OperatorSignature(derive_operator_id(read_signer(SSHSIG_NAMESPACE, signature)), signature)
+        return OperatorSignature(derive_operator_id(read_signer_public_key(SSHSIG_NAMESPACE, signature)), signature)
     except FormatError as error:
         raise ForbiddenError(
             f"{path} is not a signature of a change request: {error}",

@@ -10,7 +10,7 @@ from collections.abc import Collection, Sequence
 from pathlib import Path
 from typing import Final, TypeGuard
 
-from keystead.admin.domain.changes import check_hsm_keys
+from keystead.admin.domain.changes import require_no_hsm_key_loss
 from keystead.admin.output.formatting import format_command
 from keystead.core.domain import hosts
 from keystead.core.domain.change_preview import format_short_id
@@ -31,8 +31,8 @@ _MULTI_HOST_REMOVAL_FORMAT_LEVEL: Final = 4
 
 def read_host_history(domain: DomainDirectory) -> hosts.HostHistory:
     """Return how each module and service joined the domain, according to its verified documents."""
-    changes = (successor.request.change for _, successor in domain.successors())
-    return hosts.collect_history(verify_genesis(domain.genesis), changes)
+    changes = (successor.request.change for _, successor in domain.iter_verified_tokens())
+    return hosts.build_host_history(verify_genesis(domain.genesis), changes)
 
 
 def build_host_removal(
@@ -62,7 +62,7 @@ def build_host_removal(
     members = sorted({part.id for part in parts if isinstance(part, Member)})
     operators = sorted({part.id for part in parts if not isinstance(part, Member)})
     if lost:
-        check_hsm_keys(state, members, loses_keys=loses_keys)
+        require_no_hsm_key_loss(state, members, loses_keys=loses_keys)
     return RemoveHost(tuple(members), tuple(operators), lost and bool(members))
 
 
@@ -75,7 +75,7 @@ def _find_unassigned_module_or_service(unassigned: Sequence[hosts.HostPart], nam
     return matches[0]
 
 
-def require_format_level(state: DomainState, removal: RemoveHost, level: int, data: Path) -> None:
+def check_removal_request_size(state: DomainState, removal: RemoveHost, level: int, data: Path) -> None:
     """Raise ForbiddenError if the request removes more services than version 0.3.0 can decode.
 
     The limit applies until the upgrade is finished, because that version may still be running.
@@ -97,7 +97,7 @@ def declares_members_lost(change: DomainChange) -> TypeGuard[RemoveHost | Remove
     return isinstance(change, RemoveHost | RemoveMember) and change.lost
 
 
-def check_remaining_members(
+def require_remaining_members_reachable(
     domain: DomainDirectory, change: RemoveHost | RemoveMember, data: Path, timeout_seconds: float
 ) -> None:
     """Raise UnreachableError if any member that remains after the removal is unreachable until the timeout.

@@ -6,8 +6,8 @@ from pathlib import Path
 
 from keystead.admin.domain import documents, files, host_removal, peers, signing
 from keystead.core.domain import change_request, state, succession
-from keystead.core.protocols.coordination import InstalledVersion, sign_submission
-from keystead.core.protocols.module_session.messages import Propose, TokenResponse, expect_response
+from keystead.core.protocols.coordination import InstalledVersion, sign_install_token_request
+from keystead.core.protocols.module_session.messages import DomainTokenResponse, Propose, expect_response
 from keystead.errors import DeviceUnavailable, ForbiddenError, NotExportable, PeerUnavailable, Refusal
 from keystead.host import service_names, system, terminal
 from keystead.primitives.openssh import OperatorKey
@@ -47,10 +47,10 @@ def install_approved_request(
     change = change_request.CODEC.decode(approved.request).change
     if host_removal.declares_members_lost(change):
         domain = documents.read_domain(documents.DomainDocumentLocation(data=data))
-        host_removal.check_remaining_members(domain, change, data, host_removal.RECONNECT_TIMEOUT_SECONDS)
+        host_removal.require_remaining_members_reachable(domain, change, data, host_removal.RECONNECT_TIMEOUT_SECONDS)
     documents.enter_data_directory(data.resolve())
     network, coordinator = UnixNetwork(), service_names.format_socket_address(service_names.COORDINATOR)
-    encoded = change_request.APPROVED_CODEC.encode(approved)
+    encoded = change_request.APPROVED_REQUEST_CODEC.encode(approved)
     report: dict[str, object]
     try:
         if isinstance(change, change_request.DiscardDamagedKeys):
@@ -82,7 +82,9 @@ async def _install_token(approved: bytes, key: OperatorKey, modules: Sequence[st
     from keystead.admin.output.rich_console import show_spinner  # noqa: PLC0415 - rich is slow to import
 
     with show_spinner("creating the domain token and installing it on all members"):
-        submission = sign_submission(await _create_token(approved, modules), state.derive_operator_id(key.public), key)
+        submission = sign_install_token_request(
+            await _create_token(approved, modules), state.derive_operator_id(key.public), key
+        )
         return await coordinator_client.install_domain_token(
             UnixNetwork(), service_names.format_socket_address(service_names.COORDINATOR), submission
         )
@@ -97,5 +99,5 @@ async def _create_token(approved: bytes, modules: Sequence[str]) -> bytes:
         except (PeerUnavailable, NotExportable, DeviceUnavailable) as error:
             failure = error
             continue
-        return expect_response(TokenResponse, response).token
+        return expect_response(DomainTokenResponse, response).token
     raise failure

@@ -20,9 +20,9 @@ from keystead.host import data_directory, endpoint, safe_paths, service_names, s
 from keystead.host.config import schema, supervised
 from keystead.host.service_names import (
     choose_new_module_name,
-    detect_root_slot,
+    detect_root_secret_storage,
     format_socket_address,
-    locate_domain_pin,
+    locate_pinned_domain_id_file,
     read_module_list,
     write_module_list,
 )
@@ -49,19 +49,23 @@ def add_module(
         raise errors.UsageError(
             "a module can store its root secret in only one place", "pass either --root-slot or --device"
         )
-    root_slot, hardware = (root_slot, None) if device is None else ("pkcs11", service_names.read_device(device))
+    root_slot, hardware = (
+        (root_slot, None) if device is None else ("pkcs11", service_names.read_hsm_configuration(device))
+    )
     source, options = _make_paths_absolute(data, options)
     state = documents.read_domain(source).state
     _enter_own_data_directory(source.data)
     name = _choose_module_name(state)
-    system.HostDisk(locate_domain_pin(name).parent).write(locate_domain_pin(name).name, state.domain.hex().encode())
+    system.HostDisk(locate_pinned_domain_id_file(name).parent).write(
+        locate_pinned_domain_id_file(name).name, state.domain.hex().encode()
+    )
     if name not in read_module_list(Path()):
-        _choose_root_slot(name, root_slot, hardware)
+        _configure_root_secret_storage(name, root_slot, hardware)
         write_module_list(Path(), (*read_module_list(Path()), name))
     elif hardware is not None and not Path(name, module_file.FILE_NAME).exists():  # its device could not be used
-        _choose_root_slot(name, root_slot, hardware)
+        _configure_root_secret_storage(name, root_slot, hardware)
         supervised.prepare_device(name, data_directory.RegionDirectory("", Path()))
-    elif root_slot not in (None, detect_root_slot(Path(name))):
+    elif root_slot not in (None, detect_root_secret_storage(Path(name))):
         raise errors.ForbiddenError(
             f"{name} was already started with a different storage for its root secret",
             f"omit that option, or remove the module first: {format_command('module', 'remove', name, data=data)}",
@@ -114,12 +118,16 @@ def _make_paths_absolute(
     )
 
 
-def _choose_root_slot(name: str, root_slot: str | None, device: schema.HardwareSecurityModule | None) -> None:
+def _configure_root_secret_storage(
+    name: str, root_slot: str | None, device: schema.HardwareSecurityModule | None
+) -> None:
     """Record where a new module stores its root secret: in a file, in memory or in an HSM. This cannot change later."""
     if device is not None:
-        service_names.write_device_file(Path(name), device)
+        service_names.write_hsm_configuration(Path(name), device)
     elif root_slot == "memory":
-        system.HostDisk(Path(name)).write(schema.SLOT_NAME_FILE, SystemRandomness().token(schema.SLOT_NAME_BYTES))
+        system.HostDisk(Path(name)).write(
+            schema.ROOT_SECRET_ID_FILE, SystemRandomness().token(schema.ROOT_SECRET_ID_BYTES)
+        )
 
 
 def _choose_module_name(state: DomainState) -> str:
@@ -153,7 +161,7 @@ async def _wait_for_fingerprint(name: str) -> str:
 
 def _read_device_error(name: str) -> str | None:
     """Return the startup error of a module's device service, if that is the last line in its log."""
-    log = _get_log_path(service_names.format_device_name(name))
+    log = _get_log_path(service_names.format_device_service_name(name))
     lines = log.read_text(errors="replace").splitlines() if log.exists() else []
     return (
         lines[-1].removeprefix(_STARTUP_ERROR_PREFIX) if lines and lines[-1].startswith(_STARTUP_ERROR_PREFIX) else None

@@ -13,7 +13,7 @@ from keystead.core.domain.fingerprints import compute_document_fingerprint, list
 from keystead.core.domain.state import DomainState
 from keystead.errors import UsageError
 from keystead.host.terminal import ExitStatus, print_json, print_message
-from keystead.primitives.openssh import OperatorKey, read_signer
+from keystead.primitives.openssh import OperatorKey, read_signer_public_key
 from keystead.primitives.randomness import SystemRandomness
 
 
@@ -45,7 +45,7 @@ def sign_request(request: Path, key: Path | None, agent_key: Path | None, output
     encoded, decoded = files.read_request(request)
     print_message(f"signing the request {compute_document_fingerprint(encoded)}")
     for comparison in list_fingerprint_checks(decoded.change):
-        print_message(requests.format_comparison(comparison))
+        print_message(requests.format_fingerprint_instruction(comparison))
     if key is not None and agent_key is None:
         signature = signing.sign_with_key_file(key, encoded)
     elif agent_key is not None and key is None:
@@ -55,7 +55,7 @@ def sign_request(request: Path, key: Path | None, agent_key: Path | None, output
     target = output or files.append_suffix(request, files.SIGNATURE_SUFFIX)
     files.write_signature(target, signature)
     if as_json:
-        print_json({"signature": str(target), "signer": read_signer(SSHSIG_NAMESPACE, signature).to_line()})
+        print_json({"signature": str(target), "signer": read_signer_public_key(SSHSIG_NAMESPACE, signature).to_line()})
     install_command = format_command("domain", "install", request, target)
     print_message(f"signed: {target}; next, with the signatures of a quorum: {install_command}")
     return ExitStatus.DONE
@@ -69,9 +69,9 @@ def gather_signatures(
     encoded, _ = files.read_request(request)
     approved = ApprovedRequest(encoded, change_request.deduplicate_signatures(files.read_signatures(signatures)))
     progress = requests.check_approval(domain, approved)
-    target = output or files.append_suffix(request, files.APPROVED_SUFFIX)
+    target = output or files.append_suffix(request, files.APPROVED_REQUEST_SUFFIX)
     if progress.has_quorum:
-        files.write_output(target, change_request.APPROVED_CODEC.encode(approved))
+        files.write_output(target, change_request.APPROVED_REQUEST_CODEC.encode(approved))
     if as_json:
         print_json(build_quorum_report(domain.state, progress, target))
     requests.print_signers(domain.state, progress)

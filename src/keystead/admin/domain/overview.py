@@ -36,7 +36,7 @@ def show_domain(source: DomainDocumentLocation, *, as_json: bool) -> int:
     return ExitStatus.DONE
 
 
-def show_installation(data: Path, *, as_json: bool) -> int:
+def show_domain_status(data: Path, *, as_json: bool) -> int:
     """Print each member's domain version; return WAITING while a change is pending or a member is missing."""
     warnings = change_preview.list_state_warnings(read_domain(DomainDocumentLocation(data=data)).state)
     enter_data_directory(data.resolve())
@@ -57,7 +57,7 @@ def show_installation(data: Path, *, as_json: bool) -> int:
 
 def show_history(source: DomainDocumentLocation, *, as_json: bool) -> int:
     """Print every version of the domain."""
-    reports = build_version_reports(read_domain(source).successors())
+    reports = build_version_reports(read_domain(source).iter_verified_tokens())
     if as_json:
         print_json(reports)
     else:
@@ -112,7 +112,7 @@ def print_state(report: StateReport) -> None:
 
 
 def build_version_reports(
-    versions: Iterable[tuple[DomainState, succession.VerifiedSuccessorToken]],
+    versions: Iterable[tuple[DomainState, succession.VerifiedNextToken]],
 ) -> list[VersionReport]:
     """Return one report per domain version."""
     return [_build_version_report(before, successor) for before, successor in versions]
@@ -128,7 +128,7 @@ def print_history(reports: list[VersionReport]) -> None:
     create_console().print(table)
 
 
-def _build_version_report(before: DomainState, successor: succession.VerifiedSuccessorToken) -> VersionReport:
+def _build_version_report(before: DomainState, successor: succession.VerifiedNextToken) -> VersionReport:
     issuer = before.find_member(ModuleId(successor.body.issuer))
     return VersionReport(
         successor.state.version,

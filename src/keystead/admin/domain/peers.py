@@ -27,7 +27,7 @@ T = TypeVar("T", bound=messages.Response)
 
 _DAMAGED_KEYS_ADVICE: Final = "keystead rotation status lists the keys with damaged records"
 _SELECT_KEY_OWNER: Final = "SELECT region, account FROM keys WHERE key_id = ?"
-_OFFLINE_ADDRESS_PREFIX: Final = "file:"
+_OFFLINE_MODULE_ADDRESS_PREFIX: Final = "file:"
 """An offline module's address is this prefix followed by the path of a file that contains its response."""
 
 
@@ -50,9 +50,9 @@ class LocalServicesClient:
         others = config_directory and other_hosts.read_other_hosts(
             config_directory / production.HOSTS_FILE.name, self._data / DOMAIN_DIRECTORY
         )
-        return [*map(format_socket_address, read_module_list(self._data)), *(others.modules if others else ())]
+        return [*map(format_socket_address, read_module_list(self._data)), *(others.module_addresses if others else ())]
 
-    def collect_offers(self, dropping: bytes) -> dict[bytes, bytes]:
+    def collect_proposed_sealing_keys(self, dropping: bytes) -> dict[bytes, bytes]:
         """Return the new sealing key that each responding module proposes, by member ID.
 
         A sealing key is the key pair with which a module receives domain keys. It must be replaced when the domain key
@@ -61,25 +61,27 @@ class LocalServicesClient:
         offers_by_member: dict[bytes, bytes] = {}
         for address in self.list_module_addresses():
             try:
-                encoded = self.fetch_offer(address, dropping)
+                encoded = self.fetch_proposed_sealing_key(address, dropping)
             except (NoDomain, NotAMember, PeerUnavailable):
                 continue  # the caller checks which offers are missing
             offers_by_member.setdefault(offer.CODEC.decode(encoded).member, encoded)
         return offers_by_member
 
-    def fetch_offer(self, address: str, dropping: bytes = b"") -> bytes:
+    def fetch_proposed_sealing_key(self, address: str, dropping: bytes = b"") -> bytes:
         """Fetch the public key that a module proposes as its next sealing key, with which it receives domain keys."""
-        return self._call(address, messages.MakeOffer(dropping), messages.OfferResponse).offer
+        return self._call(address, messages.MakeOffer(dropping), messages.ProposedSealingKeyResponse).offer
 
-    def request_destruction(self, address: str) -> bytes:
+    def request_sealing_key_destruction(self, address: str) -> bytes:
         """Tell a module to destroy the private keys that decrypt its domain keys; return its signed confirmation."""
-        return self._call(address, messages.AttestDestruction(), messages.DestructionResponse).attestation
+        return self._call(address, messages.AttestDestruction(), messages.SealingKeyDestructionResponse).attestation
 
-    def request_receipt_signature(self, address: str, request: messages.SignReceipt) -> messages.ReceiptResponse:
+    def request_receipt_signature(
+        self, address: str, request: messages.SignReceipt
+    ) -> messages.ShreddingReceiptResponse:
         """Request a module's signature on a receipt, the statement that a key was destroyed."""
-        return self._call(address, request, messages.ReceiptResponse)
+        return self._call(address, request, messages.ShreddingReceiptResponse)
 
-    def find_damage(self, key: str) -> change_request.DamagedKey:
+    def find_key_damage(self, key: str) -> change_request.DamagedKey:
         """Return the parts of a key's record that a module cannot decrypt. The key is given by ID or ARN.
 
         Raises NotFoundError if the key does not exist or is not damaged, RetiredKey if its domain key is retired, and
@@ -120,9 +122,9 @@ class LocalServicesClient:
         return [module.module for module in status.modules if module.name == name]
 
     def _call(self, address: str, request: messages.Request, kind: type[T]) -> T:
-        if address.startswith(_OFFLINE_ADDRESS_PREFIX):
+        if address.startswith(_OFFLINE_MODULE_ADDRESS_PREFIX):
             response = messages.decode_reply(
-                read_document(Path(address.removeprefix(_OFFLINE_ADDRESS_PREFIX)))
+                read_document(Path(address.removeprefix(_OFFLINE_MODULE_ADDRESS_PREFIX)))
             ).response
         else:
             response = asyncio.run(call_module(self._resolve_address(address), request))

@@ -112,7 +112,7 @@ def request_host_removal(
     except FormatError as error:
         raise NotFoundError(str(error), "keystead domain show lists names and ids") from None
     level = read_format_level(HostDisk(source.directory or source.data / DOMAIN_DIRECTORY, public=True))
-    host_removal.require_format_level(domain.state, removal, level, source.data)
+    host_removal.check_removal_request_size(domain.state, removal, level, source.data)
     return write_request(source, domain, removal, options)
 
 
@@ -162,7 +162,7 @@ def write_request(
         print_request(report)
     if source.directory is None and host_removal.declares_members_lost(change):
         try:  # warn before a quorum spends time signing it
-            host_removal.check_remaining_members(domain, change, source.data, timeout_seconds=0)
+            host_removal.require_remaining_members_reachable(domain, change, source.data, timeout_seconds=0)
         except UnreachableError as error:
             print_message(error.problem, error.next_step)
     print_message(f"written: {target}; next: {format_command('operator', 'sign', target, '--key', 'FILE')}")
@@ -188,12 +188,12 @@ def _confirm_fingerprints(preview: ChangePreview) -> None:
     Without a terminal, the change is signed without confirmation. Scripts should pass ``--fingerprint``.
     """
     for item in preview.comparisons:
-        print_message(format_comparison(item))
+        print_message(format_fingerprint_instruction(item))
         if confirm("Do the fingerprints match?") is False:
             raise ForbiddenError("nothing was signed", "find out who modified it in transit, and copy it again")
 
 
-def format_comparison(item: FingerprintCheck) -> str:
+def format_fingerprint_instruction(item: FingerprintCheck) -> str:
     """Return the line that tells the user which fingerprint to compare, and where to find the original."""
     return f"compare {item.what}: {item.fingerprint}, as printed by {item.printed_by}"
 
@@ -300,4 +300,4 @@ def print_request(report: RequestReport) -> None:
         console.print(warning, style="yellow")
     for item in report.compare:
         console.print()
-        console.print(format_comparison(item), style="bold")
+        console.print(format_fingerprint_instruction(item), style="bold")

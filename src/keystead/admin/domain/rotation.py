@@ -141,10 +141,10 @@ def print_rotation(report: RotationReport) -> None:
                 f"   {usage.refusals} requests, because the domain key is retired; "
                 f"to undo that: keystead domain request reinstate-domain-key {usage.domain_key}",
             )
-    _print_drop_blockers(report)
+    _print_domain_key_destruction_advice(report)
 
 
-def _print_drop_blockers(report: RotationReport) -> None:
+def _print_domain_key_destruction_advice(report: RotationReport) -> None:
     """Print why the old domain keys cannot be destroyed yet, or else the command that destroys them."""
     console = create_console()
     for obstacle in report.obstacles:

@@ -9,12 +9,12 @@ from keystead import errors
 from keystead.admin.domain import documents, files, signing
 from keystead.admin.domain.peers import LocalServicesClient
 from keystead.admin.output.formatting import create_console, format_time, style_text
-from keystead.core.domain.change_preview import describe_holder, format_module_name, format_short_id
+from keystead.core.domain.change_preview import describe_sealing_key_record, format_module_name, format_short_id
 from keystead.core.domain.state import DomainState, Member, derive_operator_id
 from keystead.core.keys import receipt as receipts
-from keystead.core.keys.receipt import ReceiptBody, ReceiptSignature
+from keystead.core.keys.receipt import ReceiptSignature, ShreddingReceiptBody
 from keystead.core.keys.record import KeyRecord
-from keystead.core.protocols.module_session.messages import ReceiptResponse, SignReceipt
+from keystead.core.protocols.module_session.messages import ShreddingReceiptResponse, SignReceipt
 from keystead.host.data_directory import locate_repository
 from keystead.host.terminal import ExitStatus, print_json, print_message
 from keystead.identifiers import KeyId
@@ -91,9 +91,9 @@ async def _read_key_record(key_id: KeyId) -> KeyRecord:
 
 def _collect_signatures(
     state: DomainState, request: SignReceipt, peers: LocalServicesClient
-) -> dict[bytes, ReceiptResponse]:
+) -> dict[bytes, ShreddingReceiptResponse]:
     """Return the signature of each active member; raises OperatorError if one is missing."""
-    signed: dict[bytes, ReceiptResponse] = {}
+    signed: dict[bytes, ShreddingReceiptResponse] = {}
     for address in peers.list_module_addresses():
         try:
             response = peers.request_receipt_signature(address, request)
@@ -113,7 +113,7 @@ def _collect_signatures(
     return signed
 
 
-def _is_signed_by(member: Member, response: ReceiptResponse) -> bool:
+def _is_signed_by(member: Member, response: ShreddingReceiptResponse) -> bool:
     try:
         verify(member.identity, Label.SHREDDING_RECEIPT, response.body, response.signature)
     except errors.SignatureError:
@@ -121,7 +121,7 @@ def _is_signed_by(member: Member, response: ReceiptResponse) -> bool:
     return True
 
 
-def _combine_responses(responses: dict[bytes, ReceiptResponse]) -> tuple[bytes, list[ReceiptSignature]]:
+def _combine_responses(responses: dict[bytes, ShreddingReceiptResponse]) -> tuple[bytes, list[ReceiptSignature]]:
     """Return the receipt body that all members signed, and their signatures; raises if they signed different ones."""
     bodies = {response.body for response in responses.values()}
     if len(bodies) != 1:
@@ -133,13 +133,13 @@ def _combine_responses(responses: dict[bytes, ReceiptResponse]) -> tuple[bytes, 
 
 
 def _index_states_by_hash(domain: DomainDirectory) -> dict[bytes, DomainState]:
-    return {successor.hash: successor.state for _, successor in domain.successors()}
+    return {successor.hash: successor.state for _, successor in domain.iter_verified_tokens()}
 
 
-def _build_report(body: ReceiptBody, state: DomainState) -> ReceiptReport:
+def _build_report(body: ShreddingReceiptBody, state: DomainState) -> ReceiptReport:
     return ReceiptReport(
         key=f"arn:aws:kms:{body.region}:{body.account}:key/{body.key_id}",
-        status="SHRED_PENDING" if body.outstanding_holders else "SHRED_COMPLETE",
+        status="SHRED_PENDING" if body.undestroyed_sealing_keys else "SHRED_COMPLETE",
         domain=body.domain.hex(),
         version=body.version,
         marked=format_time(body.marked),
@@ -149,8 +149,8 @@ def _build_report(body: ReceiptBody, state: DomainState) -> ReceiptReport:
                 {key for material in body.materials for key in material.domain_keys}, key=lambda key: key.added_version
             )
         ],
-        holders=[describe_holder(holder, state) for holder in body.holders],
-        outstanding=[format_module_name(holder.module, state) for holder in body.outstanding_holders],
+        holders=[describe_sealing_key_record(holder, state) for holder in body.holders],
+        outstanding=[format_module_name(holder.module, state) for holder in body.undestroyed_sealing_keys],
         given_up=body.given_up,
     )
 

@@ -17,9 +17,9 @@ from keystead.errors import (
     UsageError,
 )
 from keystead.host import endpoint
-from keystead.host.service_names import COORDINATOR, HUMAN_OPERATOR, locate_operator_key
+from keystead.host.service_names import COORDINATOR, FIRST_HUMAN_OPERATOR_NAME, locate_operator_key
 from keystead.host.terminal import choose_error_type
-from keystead.primitives.openssh import OperatorKey, OperatorPublicKey, dearmor, read_signer, verify_sshsig
+from keystead.primitives.openssh import OperatorKey, OperatorPublicKey, dearmor, read_signer_public_key, verify_sshsig
 
 SSH_KEYGEN: Final = "ssh-keygen"
 SIGNING_TIMEOUT_SECONDS: Final = 120.0
@@ -47,7 +47,7 @@ def sign_with_ssh_keygen(key: Path, namespace: str, message: bytes, *, in_agent:
     if result.returncode:
         raise PeerUnavailable("ssh-keygen failed")
     signature = dearmor(result.stdout.decode("ascii", "replace"))
-    verify_sshsig(read_signer(namespace, signature), namespace, message, signature)
+    verify_sshsig(read_signer_public_key(namespace, signature), namespace, message, signature)
     return signature
 
 
@@ -71,10 +71,10 @@ def load_human_operator_key(data: Path, key: Path | None) -> OperatorKey:
     if (
         key is None
         and endpoint.is_production_directory(data)
-        and not (data / locate_operator_key(HUMAN_OPERATOR)).exists()
+        and not (data / locate_operator_key(FIRST_HUMAN_OPERATOR_NAME)).exists()
     ):
         raise UsageError("this command needs an operator's key, and this host has none", "specify yours with --key")
-    return load_key(data.resolve() / locate_operator_key(HUMAN_OPERATOR) if key is None else key)
+    return load_key(data.resolve() / locate_operator_key(FIRST_HUMAN_OPERATOR_NAME) if key is None else key)
 
 
 def load_submitter_key(data: Path, key: Path | None) -> OperatorKey:
@@ -83,7 +83,7 @@ def load_submitter_key(data: Path, key: Path | None) -> OperatorKey:
     The default is the first operator's key or, on a production host, the coordinator's. Using the coordinator's key is
     harmless, because the coordinator could submit any approved request itself.
     """
-    if key is None and not (data / locate_operator_key(HUMAN_OPERATOR)).exists():
+    if key is None and not (data / locate_operator_key(FIRST_HUMAN_OPERATOR_NAME)).exists():
         coordinator_key = data.resolve() / locate_operator_key(COORDINATOR)
         return _parse_key(coordinator_key, files.read_service_file(coordinator_key))
     return load_human_operator_key(data, key)

@@ -48,26 +48,26 @@ class ExplainOptions(msgspec.Struct, frozen=True, kw_only=True):
     as_json: bool
 
 
-class ListedConstraints(msgspec.Struct, frozen=True, rename="pascal"):
+class GrantConstraints(msgspec.Struct, frozen=True, rename="pascal"):
     """Constraints in the output of ListGrants."""
 
     encryption_context_equals: dict[str, str] | None = None
     encryption_context_subset: dict[str, str] | None = None
 
 
-class ListedGrant(msgspec.Struct, frozen=True, rename="pascal"):
+class GrantListEntry(msgspec.Struct, frozen=True, rename="pascal"):
     """A grant in the output of ListGrants."""
 
     grant_id: str
     grantee_principal: str
     operations: frozenset[str]
-    constraints: ListedConstraints | None = None
+    constraints: GrantConstraints | None = None
 
 
-class ListedGrants(msgspec.Struct, frozen=True, rename="pascal"):
+class ListGrantsResponse(msgspec.Struct, frozen=True, rename="pascal"):
     """The output of ListGrants."""
 
-    grants: list[ListedGrant]
+    grants: list[GrantListEntry]
 
 
 class AuthorizationReport(msgspec.Struct, frozen=True):
@@ -144,7 +144,7 @@ def _load_registered_caller(data: Path, name: str) -> Caller:
         expires=now,
     )
     role_session = session if identity.kind == "role" else None
-    attached = sessions.build_attached_claims(identity, role_session)
+    attached = sessions.build_identity_policy_claims(identity, role_session)
     policies = list_attached_policies(attached, index_account_policies(identities).get(identity.account, ()))
     return Caller(
         build_caller_principal(sessions.format_principal_arn(identity, role_session), attached),
@@ -179,7 +179,7 @@ def _read_grants(path: Path | None) -> tuple[Grant, ...]:
         return ()
     text = read_text(path)
     try:
-        listed = msgspec.json.decode(text, type=ListedGrants)
+        listed = msgspec.json.decode(text, type=ListGrantsResponse)
         return tuple(_convert_grant(grant) for grant in listed.grants)
     except (msgspec.DecodeError, ServiceError):
         where = describe_json_error(text)
@@ -188,7 +188,7 @@ def _read_grants(path: Path | None) -> tuple[Grant, ...]:
         ) from None
 
 
-def _convert_grant(listed: ListedGrant) -> Grant:
+def _convert_grant(listed: GrantListEntry) -> Grant:
     parse_grant_principal(listed.grantee_principal)
     constraint = None
     if listed.constraints is not None and listed.constraints.encryption_context_equals is not None:

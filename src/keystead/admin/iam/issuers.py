@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from keystead.admin.iam.principals import (
     describe_json_error,
     find_trust_problems,
-    lock_credentials,
+    lock_identity_store,
     read_identity_store,
     read_text,
 )
@@ -88,7 +88,7 @@ def put_issuer(data: Path, name: str, options: IssuerOptions, *, as_json: bool) 
         membership_claims=options.membership_claims,
         accepts_access_tokens=options.accepts_access_tokens,
     )
-    with lock_credentials(data, "issuer-put") as credentials:
+    with lock_identity_store(data, "issuer-put") as credentials:
         stored, now = credentials.current, HostClock().now()
         is_new = all(known.name != name for known in stored.issuers)
         # If the issuer was removed earlier, its old sessions must not become valid again.
@@ -102,7 +102,7 @@ def put_issuer(data: Path, name: str, options: IssuerOptions, *, as_json: bool) 
         print_lines(issuer.format_arn(account))
     _warn_about_affected_roles(stored, changed)
     if issuer.is_fetched:
-        print_message(_describe_next_fetch(issuer.url, _read_fetch_status(data)))
+        print_message(_describe_next_fetch(issuer.url, _read_authentication_metrics(data)))
     return ExitStatus.DONE
 
 
@@ -126,7 +126,7 @@ def _warn_about_affected_roles(before: IdentityStore, after: IdentityStore) -> N
                 print_message(f"warning: {role.arn}: {problem}")
 
 
-def _read_fetch_status(data: Path) -> Sequence[Sample]:
+def _read_authentication_metrics(data: Path) -> Sequence[Sample]:
     """Return the metrics of the host's authentication service; none if it is not running."""
     layout = production if data.resolve() == production.STATE_DIRECTORY else service_names
     address = layout.format_monitoring_address(service_names.AUTHENTICATION)
@@ -146,7 +146,7 @@ def _describe_next_fetch(url: str, samples: Sequence[Sample]) -> str:
 
 def remove_issuer(data: Path, name: str, *, as_json: bool) -> int:
     """Remove an issuer, which invalidates the sessions obtained with its tokens."""
-    with lock_credentials(data, "issuer-remove") as credentials:
+    with lock_identity_store(data, "issuer-remove") as credentials:
         stored = credentials.current
         changed = replace(stored, issuers=issuers.remove_issuer(stored.issuers, name))
         credentials.store(changed)
@@ -159,7 +159,7 @@ def remove_issuer(data: Path, name: str, *, as_json: bool) -> int:
 def list_issuers(data: Path, *, as_json: bool) -> int:
     """Print all issuers, and the problems with fetching their keys."""
     stored = read_identity_store(data)
-    samples = _read_fetch_status(data) if any(issuer.is_fetched for issuer in stored.issuers) else ()
+    samples = _read_authentication_metrics(data) if any(issuer.is_fetched for issuer in stored.issuers) else ()
     reports = [_build_report(issuer, stored.identities[0].account, samples) for issuer in stored.issuers]
     if as_json:
         print_json(reports)

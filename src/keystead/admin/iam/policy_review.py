@@ -15,8 +15,8 @@ from keystead.core.objects.access import ALL_BUCKETS_ARN
 from keystead.core.objects.conditions import (
     CONDITION_KEY_SOURCES,
     ConditionValueSource,
-    find_unknown_keys,
-    list_object_condition_keys,
+    find_unsupported_condition_keys,
+    list_policy_condition_keys,
 )
 from keystead.core.objects.policy_validation import find_impossible_arns, find_inapplicable_actions
 from keystead.core.operations.table import OPERATIONS
@@ -29,7 +29,7 @@ from keystead.core.policy.evaluation import IDENTITY_ONLY_ACTIONS
 from keystead.core.policy.operators import OPERATORS, compile_resource_pattern
 from keystead.core.policy.patterns import compile_matcher, parse_pattern
 
-_OWN_SERVICE_PREFIXES: Final = ("iam:", "keystead:", "kms:", "sts:")
+_KEYSTEAD_ACTION_PREFIXES: Final = ("iam:", "keystead:", "kms:", "sts:")
 """Prefixes of actions and condition keys that belong to no service other than Keystead."""
 KNOWN_ACTIONS: Final = frozenset(
     (
@@ -84,19 +84,19 @@ def find_policy_problems(document: PolicyDocument) -> tuple[str, ...]:
     actions = [
         text
         for text in dict.fromkeys(named_actions)
-        if text.lower().startswith(_OWN_SERVICE_PREFIXES) and not _matches_known_action(text)
+        if text.lower().startswith(_KEYSTEAD_ACTION_PREFIXES) and not _matches_known_action(text)
     ]
     keys = [
         key
-        for key in list_object_condition_keys(document)
-        if key.startswith(_OWN_SERVICE_PREFIXES) and not _is_known_condition_key(key)
+        for key in list_policy_condition_keys(document)
+        if key.startswith(_KEYSTEAD_ACTION_PREFIXES) and not _is_known_condition_key(key)
     ]
     return (
         *(f"no request needs the action {action}" for action in actions),
         *(f"no request has the condition key {key}" for key in keys),
         *(
             f"no request for an object has the condition key {key}: statements with it deny, and allow nothing"
-            for key in find_unknown_keys(document)
+            for key in find_unsupported_condition_keys(document)
         ),
         *(f"no resource has the ARN {arn}: remove its region or account" for arn in find_impossible_arns(document)),
         *(problem for statement in document.statements for problem in _describe_ineffective_denies(statement)),
@@ -120,7 +120,7 @@ def _describe_trust_changes(document: PolicyDocument, name: str) -> Iterator[str
     for provider in list_providers(statement):
         claims = [
             key.removeprefix(f"{provider.lower()}:")
-            for key in list_object_condition_keys(document)
+            for key in list_policy_condition_keys(document)
             if key.startswith(provider.lower())
         ]
         for claim in claims:

@@ -12,7 +12,7 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from keystead import errors
-from keystead.admin.audit.principal_commands import open_trail_for_command
+from keystead.admin.audit.principal_commands import open_audit_trail_for_command
 from keystead.admin.iam.policy_review import describe_evaluation_changes, find_policy_problems
 from keystead.admin.output.credentials import ProcessCredentials, print_credentials
 from keystead.admin.output.formatting import (
@@ -30,11 +30,11 @@ from keystead.core.identities.session import StsSession, check_session, describe
 from keystead.core.identities.signer_public_key import parse_signer_public_key
 from keystead.core.identities.store import AuditTrailPosition, IdentityStore
 from keystead.core.identities.web_trust import find_provider_problems
-from keystead.core.policy.document import INVALID_JSON, PolicyDocument, PolicyKind, parse_policy
+from keystead.core.policy.document import INVALID_JSON_MESSAGE, PolicyDocument, PolicyKind, parse_policy
 from keystead.core.text import decode_text, describe_position, find_lookalike
 from keystead.host import data_directory, endpoint, safe_paths, service_names, system
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
-from keystead.persistence.engine import is_url
+from keystead.persistence.engine import is_postgresql_url
 from keystead.persistence.sealed_file import format_sealed_file_name
 from keystead.persistence.shared_store import IDENTITY_STORE_NAME
 from keystead.primitives.digest import sha256
@@ -82,8 +82,8 @@ def read_policy(path: Path, kind: PolicyKind) -> tuple[str, PolicyDocument]:
         )
         where = describe_json_error(text) or foreign or find_lookalike(text)
         problem = error.message or error.code
-        if where and problem.startswith(f"{INVALID_JSON} at "):  # ``where`` has the position already
-            problem = f"{INVALID_JSON}."
+        if where and problem.startswith(f"{INVALID_JSON_MESSAGE} at "):  # ``where`` has the position already
+            problem = f"{INVALID_JSON_MESSAGE}."
         raise errors.ForbiddenError(f"{path}{where and ', '}{where}: {problem}", "correct the policy") from None
 
 
@@ -160,7 +160,7 @@ class IdentityReport(msgspec.Struct, frozen=True):
 
 def remove_principal(data: Path, name: str, *, as_json: bool) -> int:
     """Remove a user or role from the identity store."""
-    with lock_credentials(data, "remove") as credentials:
+    with lock_identity_store(data, "remove") as credentials:
         removed = principals.find_identity(credentials.identities, name)
         credentials.replace_identities(principals.remove_identity(credentials.identities, name))
         return print_identity(removed, as_json=as_json)
@@ -168,7 +168,7 @@ def remove_principal(data: Path, name: str, *, as_json: bool) -> int:
 
 def create_access_key(data: Path, name: str, *, as_json: bool) -> int:
     """Create an access key, and print its secret, which cannot be shown again."""
-    with lock_credentials(data, "key") as credentials:
+    with lock_identity_store(data, "key") as credentials:
         arn, key = principals.expand_to_arn(credentials.identities, name), credentials.generate_access_key("AKIA")
         now = system.HostClock().now()
         credentials.replace_identities(principals.add_access_key(credentials.identities, arn, key, now))
@@ -188,7 +188,7 @@ def create_access_key(data: Path, name: str, *, as_json: bool) -> int:
 def register_signer_key(data: Path, name: str, public_key_text: str) -> str:
     """Register an access key by its public key, without the secret, and return its ID; raises OperatorError."""
     access_key_id, public = parse_signer_public_key(public_key_text)
-    with lock_credentials(data, "key") as credentials:
+    with lock_identity_store(data, "key") as credentials:
         arn, key = principals.expand_to_arn(credentials.identities, name), principals.AccessKey(access_key_id, b"")
         stored, now = credentials.current, system.HostClock().now()
         identities = principals.add_access_key(stored.identities, arn, key, now, public)
@@ -211,7 +211,7 @@ def add_signer_key(data: Path, name: str, public_key_text: str, *, as_json: bool
 
 def revoke_access_key(data: Path, access_key_id: str, *, as_json: bool) -> int:
     """Delete an access key."""
-    with lock_credentials(data, "revoke") as credentials:
+    with lock_identity_store(data, "revoke") as credentials:
         remaining = principals.remove_access_key(credentials.identities, access_key_id)
         root_credentials = endpoint.read_credentials(data)
         if root_credentials is not None and root_credentials.access_key_id == access_key_id:
@@ -228,7 +228,7 @@ def revoke_access_key(data: Path, access_key_id: str, *, as_json: bool) -> int:
 def create_session(data: Path, name: str, options: SessionOptions, *, as_json: bool) -> int:
     """Create a session and print its temporary credentials."""
     policies = tuple(load_policy(path, PolicyKind.SESSION) for path in options.attachments.policies)
-    credentials = _open_credentials(open_store_directory(data))
+    credentials = _open_identity_store(open_store_directory(data))
     identity, now = principals.find_identity(credentials.identities, name), system.HostClock().now()
     session = StsSession(
         key=credentials.generate_access_key("ASIA"),
@@ -242,7 +242,7 @@ def create_session(data: Path, name: str, options: SessionOptions, *, as_json: b
         tags=parse_pairs(options.attachments.tags),
     )
     check_session(session, identity)
-    with translate_store_errors(), open_trail_for_command(data, "session") as (trail, event):
+    with translate_store_errors(), open_audit_trail_for_command(data, "session") as (trail, event):
         trail.record(replace(event, concerned={identity.arn: describe_session(session)}))
     return _print_key(
         session.key, credentials.create_session_token(session), format_iso_time(session.expires), as_json=as_json
@@ -342,7 +342,7 @@ def _list_policies(stored: IdentityStore) -> Iterator[tuple[str, list[PolicyDocu
 
 def read_identity_store(data: Path) -> IdentityStore:
     """Return the identity store of a data directory; raises OperatorError."""
-    return _open_credentials(open_store_directory(data)).current
+    return _open_identity_store(open_store_directory(data)).current
 
 
 def read_audit_trail_positions(data: Path) -> tuple[AuditTrailPosition, ...]:
@@ -353,7 +353,7 @@ def read_audit_trail_positions(data: Path) -> tuple[AuditTrailPosition, ...]:
     directory = data / service_names.AUTHENTICATION
     if not (directory / format_sealed_file_name(IDENTITY_STORE_NAME)).exists():
         return ()
-    return _open_credentials(system.HostDisk(directory)).without_identities.trail
+    return _open_identity_store(system.HostDisk(directory)).store_without_identities.trail
 
 
 def read_resolved_identities(data: Path) -> principals.Identities:
@@ -363,7 +363,7 @@ def read_resolved_identities(data: Path) -> principals.Identities:
 
 
 @contextmanager
-def lock_credentials(data: Path, subcommand: str) -> Iterator[CredentialStore]:
+def lock_identity_store(data: Path, subcommand: str) -> Iterator[CredentialStore]:
     """Lock a data directory's identity store against changes by other processes and hosts; raises OperatorError.
 
     Each change is recorded in the audit trail under this subcommand of ``keystead principal``.
@@ -371,7 +371,7 @@ def lock_credentials(data: Path, subcommand: str) -> Iterator[CredentialStore]:
     disk = open_store_directory(data)
     with (
         translate_store_errors(),
-        open_trail_for_command(data, subcommand) as (trail, event),
+        open_audit_trail_for_command(data, subcommand) as (trail, event),
         lock_for_change(
             disk, SystemRandomness(), find_shared_database(data), ChangeRecorder(trail, event)
         ) as credentials,
@@ -382,7 +382,7 @@ def lock_credentials(data: Path, subcommand: str) -> Iterator[CredentialStore]:
 def find_shared_database(data: Path) -> str:
     """Return the URL of the database through which hosts share the identity store; empty if there is none."""
     repository = data_directory.locate_repository(data)
-    return repository if is_url(repository) else ""
+    return repository if is_postgresql_url(repository) else ""
 
 
 @contextmanager
@@ -415,7 +415,7 @@ def translate_store_errors() -> Iterator[None]:
             f"first {format_command('upgrade', 'finish')}, then {format_command('principal', 'replace-keys')}",
         ) from None
     except (errors.FormatError, errors.SealError) as error:
-        raise _build_unreadable_error(error) from None
+        raise _build_unreadable_store_error(error) from None
 
 
 def open_store_directory(data: Path) -> system.HostDisk:
@@ -432,14 +432,14 @@ def open_store_directory(data: Path) -> system.HostDisk:
     return system.HostDisk(directory)
 
 
-def _open_credentials(disk: system.HostDisk) -> CredentialStore:
+def _open_identity_store(disk: system.HostDisk) -> CredentialStore:
     try:
         return CredentialStore(disk, SystemRandomness())
     except (errors.FormatError, errors.SealError) as error:
-        raise _build_unreadable_error(error) from None
+        raise _build_unreadable_store_error(error) from None
 
 
-def _build_unreadable_error(error: errors.Refusal) -> errors.OperatorError:
+def _build_unreadable_store_error(error: errors.Refusal) -> errors.OperatorError:
     return errors.OperatorError(f"cannot read the identity store: {error}", "restore it from a backup")
 
 

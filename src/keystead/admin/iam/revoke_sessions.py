@@ -7,14 +7,14 @@ from typing import Final
 
 import msgspec
 
-from keystead.admin.iam.principals import lock_credentials
+from keystead.admin.iam.principals import lock_identity_store
 from keystead.core.identities.principals import find_identity
 from keystead.core.identities.store import IdentityStore
 from keystead.errors import NotFoundError, UsageError
 from keystead.host.system import HostClock
 from keystead.host.terminal import ExitStatus, print_json, print_lines
 
-_STORED_ID_PREFIXES: Final = ("AKIA", "AIDA", "AROA")
+_ACCESS_KEY_AND_PRINCIPAL_ID_PREFIXES: Final = ("AKIA", "AIDA", "AROA")
 """Prefixes of the ids of long-term access keys, users and roles."""
 _SESSION_KEY_ID_PATTERN: Final = re.compile(r"ASIA[A-Z2-7]{16}")
 
@@ -33,8 +33,8 @@ def revoke_sessions(data: Path, name: str, before: str, *, as_json: bool) -> int
     """
     now = HostClock().now()
     cutoff = _parse_cutoff(before, now) if before else now
-    with lock_credentials(data, "end-sessions") as credentials:
-        revoked_name = _resolve_name(credentials.current, name)
+    with lock_identity_store(data, "end-sessions") as credentials:
+        revoked_name = _resolve_revocation_target(credentials.current, name)
         credentials.revoke_sessions(revoked_name, cutoff, now)
     cutoff_text = datetime.fromtimestamp(cutoff / 1000, UTC).isoformat(timespec="seconds").replace("+00:00", "Z")
     if as_json:
@@ -50,7 +50,7 @@ def revoke_sessions(data: Path, name: str, before: str, *, as_json: bool) -> int
     return ExitStatus.DONE
 
 
-def _resolve_name(stored: IdentityStore, name: str) -> str:
+def _resolve_revocation_target(stored: IdentityStore, name: str) -> str:
     """Return the ID by which to revoke the sessions of ``name``; raises NotFoundError or UsageError.
 
     ``name`` is a principal, an access key, a session or an ``ISSUER|SUBJECT``. Keystead stores no list of sessions or
@@ -67,7 +67,7 @@ def _resolve_name(stored: IdentityStore, name: str) -> str:
         if _SESSION_KEY_ID_PATTERN.fullmatch(name) is None:
             raise UsageError(f"{name} is not the access key id of a session", "give all of its 20 characters")
         return name
-    if name.startswith(_STORED_ID_PREFIXES):
+    if name.startswith(_ACCESS_KEY_AND_PRINCIPAL_ID_PREFIXES):
         if not any(name in (known.unique_id, *[key.id for key in known.keys]) for known in stored.identities):
             raise NotFoundError(
                 f"there is no access key, user or role with the id {name}",

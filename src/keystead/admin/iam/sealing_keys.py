@@ -6,10 +6,10 @@ from pathlib import Path
 import msgspec
 
 from keystead import errors
-from keystead.admin.audit.principal_commands import open_trail_for_command
+from keystead.admin.audit.principal_commands import open_audit_trail_for_command
 from keystead.admin.iam.principals import (
     find_shared_database,
-    lock_credentials,
+    lock_identity_store,
     open_store_directory,
     read_identity_store,
     translate_store_errors,
@@ -22,7 +22,7 @@ from keystead.host.terminal import ExitStatus, print_json, print_lines
 from keystead.persistence.domain_directory import read_format_level
 from keystead.primitives.randomness import SystemRandomness
 from keystead.services.authentication.audit_trail import ChangeRecorder
-from keystead.services.authentication.changes import lock_for_reinstating
+from keystead.services.authentication.changes import lock_for_restoring_old_version
 from keystead.services.authentication.credentials import CredentialStore
 
 
@@ -35,9 +35,9 @@ class KeyReplacementReport(msgspec.Struct, frozen=True):
 
 def replace_keys(data: Path, chosen: Collection[str], *, end_sessions: bool, as_json: bool) -> int:
     """Replace the authentication service's encryption keys for these purposes (default: all); raises OperatorError."""
-    with lock_credentials(data, "replace-keys") as credentials:
-        is_first = not credentials.has_own_keys
-        _require_format_level_for_sealing_keys(data, credentials)
+    with lock_identity_store(data, "replace-keys") as credentials:
+        is_first = not credentials.has_rotatable_keys
+        _require_finished_upgrade(data, credentials)
         purposes = [purpose for purpose in SealingKeyPurpose if is_first or not chosen or purpose in chosen]
         if end_sessions and SealingKeyPurpose.SESSIONS not in purposes:
             raise errors.UsageError(
@@ -63,13 +63,15 @@ def reinstate_identities(data: Path, source: Path, *, as_json: bool) -> int:
     disk = open_store_directory(data)
     with (
         translate_store_errors(),
-        open_trail_for_command(data, "reinstate") as (trail, event),
-        lock_for_reinstating(disk, SystemRandomness(), find_shared_database(data), ChangeRecorder(trail, event)) as (
+        open_audit_trail_for_command(data, "reinstate") as (trail, event),
+        lock_for_restoring_old_version(
+            disk, SystemRandomness(), find_shared_database(data), ChangeRecorder(trail, event)
+        ) as (
             credentials,
             shared_generation,
         ),
     ):
-        _require_format_level_for_sealing_keys(data, credentials)
+        _require_finished_upgrade(data, credentials)
         if not older.identities or (
             credentials.identities and older.identities[0].arn != credentials.identities[0].arn
         ):
@@ -77,7 +79,7 @@ def reinstate_identities(data: Path, source: Path, *, as_json: bool) -> int:
                 f"{source} has the principals of another installation",
                 "specify a data directory or backup of this installation",
             )
-        credentials.reinstate(older, shared_generation, HostClock().now())
+        credentials.restore_old_version(older, shared_generation, HostClock().now())
     if as_json:
         print_json({"principals": len(older.identities)})
     else:
@@ -85,10 +87,10 @@ def reinstate_identities(data: Path, source: Path, *, as_json: bool) -> int:
     return ExitStatus.DONE
 
 
-def _require_format_level_for_sealing_keys(data: Path, credentials: CredentialStore) -> None:
+def _require_finished_upgrade(data: Path, credentials: CredentialStore) -> None:
     """Raise ForbiddenError until the upgrade is finished, because older services cannot read replaced keys."""
     if (
-        not credentials.has_own_keys
+        not credentials.has_rotatable_keys
         and read_format_level(HostDisk(data / DOMAIN_DIRECTORY)) < SEALING_KEYS_MIN_FORMAT_LEVEL
     ):
         raise errors.ForbiddenError(

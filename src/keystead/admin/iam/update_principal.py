@@ -13,7 +13,7 @@ from keystead.admin.iam.principals import (
     PrincipalAttachments,
     find_trust_problems,
     load_policy,
-    lock_credentials,
+    lock_identity_store,
     parse_pairs,
     print_identity,
 )
@@ -73,7 +73,7 @@ def put_principal(
     must_ask = not confirmed and is_interactive()
     accepted: list[str] = []
     while True:
-        with lock_credentials(data, "put") as credentials:
+        with lock_identity_store(data, "put") as credentials:
             identities = credentials.identities
             arn = principals.expand_to_arn(identities, name)
             prefix = principals.get_unique_id_prefix(arn)
@@ -101,7 +101,7 @@ def update_principal(data: Path, name: str, options: PrincipalUpdate, *, as_json
     if options == PrincipalUpdate():
         raise errors.UsageError("no changes were specified", "see keystead principal update --help")
     apply_options = _prepare_update(options)
-    with lock_credentials(data, "update") as credentials:
+    with lock_identity_store(data, "update") as credentials:
         before = principals.find_identity(credentials.identities, name)
         after = apply_options(before, credentials.current)
         credentials.replace_identities(principals.put_identity(credentials.identities, after))
@@ -186,6 +186,6 @@ def _change_tags(identity: Identity, added: Mapping[str, str], removed: tuple[st
 def _resolve_trust_policy(policy: str, stored: IdentityStore) -> str:
     """Validate a trust policy and return it in its stored format; raises ForbiddenError."""
     try:
-        return prepare_trust_policy(policy, principals.PrincipalNames(stored.identities), issuers=stored.issuers)
+        return prepare_trust_policy(policy, principals.PrincipalNameIndex(stored.identities), issuers=stored.issuers)
     except errors.ServiceError as error:
         raise errors.ForbiddenError(f"the trust policy is invalid: {error.message}", "correct the policy") from None

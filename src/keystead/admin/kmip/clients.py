@@ -10,7 +10,7 @@ import msgspec
 from msgspec.structs import replace
 
 from keystead.admin.domain import files
-from keystead.admin.iam.principals import lock_credentials, read_identity_store
+from keystead.admin.iam.principals import lock_identity_store, read_identity_store
 from keystead.admin.kmip.server import ServerDescription, describe_server
 from keystead.admin.output.formatting import create_console, create_table, print_fields
 from keystead.core.identities import client_certificates, principals
@@ -22,14 +22,14 @@ from keystead.host.system import HostClock
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
 from keystead.primitives.client_certificates import (
     create_client_certificate,
-    is_named_like_issuer,
+    has_subject_issuer_conflict,
     read_client_certificate,
 )
 from keystead.services.authentication.credentials import CredentialStore
 
 CERTIFICATE_FILE: Final = "client.pem"
 KEY_FILE: Final = "client.key"
-AUTHORITY_FILE: Final = "ca.pem"
+CA_CERTIFICATE_FILE: Final = "ca.pem"
 DEFAULT_VALIDITY_DAYS: Final = 1_825
 """Five years: a long lifetime, because an appliance whose certificate has expired cannot unlock its disks."""
 _POLICY_NAME: Final = "kmip"
@@ -70,8 +70,8 @@ def register_certificate(data: Path, name: str, options: CertificateOptions, *, 
     now, server = HostClock().now(), describe_server(data)
     certificate, contents = _prepare_certificate(name, options, now)
     if server.certificate:
-        contents[AUTHORITY_FILE] = server.certificate
-    with lock_credentials(data, "kmip-renew" if is_renewal else "kmip-add-client") as credentials:
+        contents[CA_CERTIFICATE_FILE] = server.certificate
+    with lock_identity_store(data, "kmip-renew" if is_renewal else "kmip-add-client") as credentials:
         identities = credentials.identities
         arn = _resolve_client(identities, name)
         if not is_renewal:
@@ -79,7 +79,7 @@ def register_certificate(data: Path, name: str, options: CertificateOptions, *, 
         elif not principals.find_identity(identities, arn).certificates:
             raise NotFoundError(f"{arn} has no certificate to renew", "use keystead kmip add-client")
         identities = client_certificates.add_certificate(identities, arn, certificate, now)
-        _require_compatible_names(identities, certificate)
+        _require_no_subject_issuer_conflict(identities, certificate)
         with _write_files(options.output, contents) as paths:
             credentials.replace_identities(identities)
     user = principals.find_identity(identities, arn)
@@ -96,7 +96,7 @@ def register_certificate(data: Path, name: str, options: CertificateOptions, *, 
 def revoke_certificates(data: Path, name: str, fingerprint: str | None, *, as_json: bool) -> int:
     """Revoke one certificate of a client, or all of them. The user and its objects stay."""
     digest = None if fingerprint is None else _parse_fingerprint(fingerprint)
-    with lock_credentials(data, "kmip-revoke") as credentials:
+    with lock_identity_store(data, "kmip-revoke") as credentials:
         user = principals.find_identity(credentials.identities, _resolve_client(credentials.identities, name))
         credentials.replace_identities(
             client_certificates.remove_certificates(credentials.identities, user.arn, digest)
@@ -171,14 +171,14 @@ def _prepare_user(credentials: CredentialStore, arn: str, now: int) -> Identitie
     )
 
 
-def _require_compatible_names(identities: Identities, added: ClientCertificate) -> None:
+def _require_no_subject_issuer_conflict(identities: Identities, added: ClientCertificate) -> None:
     """Raise ForbiddenError if the new certificate and a registered one have names that TLS would confuse.
 
     That is the case if the subject of one is the issuer of the other. One of the two clients could then not connect.
     """
     for user in identities:
         for known in user.certificates:
-            if is_named_like_issuer(added.der, known.der):
+            if has_subject_issuer_conflict(added.der, known.der):
                 raise ForbiddenError(
                     f"this certificate conflicts with {known.fingerprint.hex()} of {user.arn}: "
                     "the subject of one is the issuer of the other, so TLS could not verify both",
@@ -226,7 +226,7 @@ def _print_settings(report: RegistrationReport, paths: Mapping[str, Path]) -> No
             "protocol": ["KMIP 1.0 to 1.4 over TLS, without a user name or password"],
             "client certificate": [str(paths.get(CERTIFICATE_FILE, ""))],
             "client key": [str(paths.get(KEY_FILE, ""))],
-            "server CA": [str(paths.get(AUTHORITY_FILE, ""))],
+            "server CA": [str(paths.get(CA_CERTIFICATE_FILE, ""))],
             "principal": [report.arn],
             "fingerprint": [report.fingerprint],
             "expires": [report.expires],
@@ -238,7 +238,7 @@ def _print_next_steps(user: Identity, added: ClientCertificate, server: ServerDe
     if server.port is None:
         print_message("this host has no KMIP service yet: see docs/how-to/kmip.md")
     elif not server.certificate:
-        print_message(f"the KMIP service's certificate cannot be read here, so there is no {AUTHORITY_FILE}")
+        print_message(f"the KMIP service's certificate cannot be read here, so there is no {CA_CERTIFICATE_FILE}")
     if any(certificate != added for certificate in user.certificates):
         print_message(
             "the client's other certificates stay valid; once it uses the new one: "

@@ -5,7 +5,7 @@ from pathlib import Path
 
 from keystead.admin.client.connection import ConnectionOptions, choose_data_directory, connect
 from keystead.admin.iam.principals import read_identity_store
-from keystead.core.kmip.creation import encode_new_aes_key
+from keystead.core.kmip.creation import encode_new_aes_key_metadata
 from keystead.core.protocols.aws_json.model import KEYSTEAD_TARGET_PREFIX
 from keystead.errors import ForbiddenError, NotFoundError, OperatorError, ServiceError
 from keystead.host import endpoint
@@ -18,7 +18,7 @@ def create_named_key(options: ConnectionOptions, owner: str, name: str, bits: in
 
     The security module generates the key, and this command never sees it.
     """
-    attributes = encode_new_aes_key(name, bits, HostClock().now() // 1000)
+    attributes = encode_new_aes_key_metadata(name, bits, HostClock().now() // 1000)
     with connect(options) as client:
         clients = _list_client_names(choose_data_directory(options), client.endpoint)
         if clients is None:

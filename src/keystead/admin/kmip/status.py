@@ -19,7 +19,8 @@ def find_client_warnings(authentication: MonitoringReport, now: float) -> list[s
         f"a certificate of the KMIP client {sample.labels[0]} {_describe_expiry(sample.value - now)}: "
         "renew it, and revoke it once it is replaced (docs/how-to/kmip.md)"
         for sample in authentication.samples
-        if sample.metric == metrics.KMIP_CLIENT_EXPIRES.name and sample.value - now <= _EXPIRY_WARNING_SECONDS
+        if sample.metric == metrics.KMIP_CERTIFICATE_EXPIRY_METRIC.name
+        and sample.value - now <= _EXPIRY_WARNING_SECONDS
     ]
 
 
@@ -28,7 +29,7 @@ def find_service_warnings(kmip: MonitoringReport, now: float) -> list[str]:
     return [
         f"the certificate of the KMIP service {_describe_expiry(sample.value - now)}: replace it (docs/how-to/kmip.md)"
         for sample in kmip.samples
-        if sample.metric == metrics.CERTIFICATE_EXPIRES.name and sample.value - now <= _EXPIRY_WARNING_SECONDS
+        if sample.metric == metrics.CERTIFICATE_EXPIRY_METRIC.name and sample.value - now <= _EXPIRY_WARNING_SECONDS
     ]
 
 

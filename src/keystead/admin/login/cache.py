@@ -16,7 +16,7 @@ from keystead.primitives.digest import sha256
 
 T = TypeVar("T", bound=msgspec.Struct)
 _DIRECTORY_MODE: Final = 0o700
-_INSTRUCTION_FILE: Final = "unfinished-sign-in"
+_SIGN_IN_INSTRUCTION_FILE: Final = "unfinished-sign-in"
 
 
 def get_cache_directory() -> Path:
@@ -35,11 +35,11 @@ class LoginCache:
     @contextmanager
     def announce_sign_in(self, instruction: str) -> Iterator[None]:
         """Store the instruction for finishing the sign-in, so that other commands waiting for the cache can show it."""
-        self._disk.write(_INSTRUCTION_FILE, instruction.encode())
+        self._disk.write(_SIGN_IN_INSTRUCTION_FILE, instruction.encode())
         try:
             yield
         finally:
-            self._disk.remove(_INSTRUCTION_FILE)
+            self._disk.remove(_SIGN_IN_INSTRUCTION_FILE)
 
     def read(self, kind: type[T], *cache_key: str) -> T | None:
         """Return the cached value, or None if there is none or it is malformed."""
@@ -72,12 +72,12 @@ def lock_cache(directory: Path) -> Iterator[LoginCache]:
         try:
             fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
-            if instruction := disk.read(_INSTRUCTION_FILE):
+            if instruction := disk.read(_SIGN_IN_INSTRUCTION_FILE):
                 print_to_terminal(
                     "finish the sign-in that another command began:", instruction.decode(errors="replace")
                 )
             fcntl.flock(lock, fcntl.LOCK_EX)
-        (directory / _INSTRUCTION_FILE).unlink(missing_ok=True)  # left by a command that was killed
+        (directory / _SIGN_IN_INSTRUCTION_FILE).unlink(missing_ok=True)  # left by a command that was killed
         yield LoginCache(directory, (lock,))
     finally:
         os.close(lock)

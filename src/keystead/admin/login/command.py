@@ -66,7 +66,7 @@ def _obtain_credentials(options: LoginOptions, cache: LoginCache) -> ProcessCred
     if cached is not None and _compute_remaining_seconds(cached) > _MIN_CREDENTIALS_LIFETIME_SECONDS:
         return cached
     refusal: OperatorError | None = None
-    for tokens in _generate_stored_tokens(options.client, cache):
+    for tokens in _iterate_cached_or_refreshed_tokens(options.client, cache):
         try:
             credentials = _assume_role(options, tokens)
             break
@@ -91,7 +91,7 @@ def _get_token_cache_key(client: OidcClient) -> tuple[str, ...]:
     return client.issuer, client.id, client.scope
 
 
-def _generate_stored_tokens(client: OidcClient, cache: LoginCache) -> Iterator[TokenAnswer]:
+def _iterate_cached_or_refreshed_tokens(client: OidcClient, cache: LoginCache) -> Iterator[TokenAnswer]:
     """Yield the tokens that need no sign-in: the cached ones, and then refreshed ones."""
     cache_key = _get_token_cache_key(client)
     cached = cache.read(TokenAnswer, *cache_key) or TokenAnswer()

@@ -48,11 +48,11 @@ def begin_sign_in(
         raise ForbiddenError(
             f"{client.issuer} does not support signing in on another device", "run the command where there is a browser"
         )
-    verifier, (body, refusal) = "", _request_code(provider, client, {})
+    verifier, (body, refusal) = "", _request_device_code(provider, client, {})
     # PKCE is not part of RFC 8628, so it is sent only if the provider rejects the plain request, as Keycloak can.
     if refusal.error == "invalid_request":
         verifier = providers.generate_secret(randomness)
-        body, refusal = _request_code(provider, client, providers.build_code_challenge(verifier))
+        body, refusal = _request_device_code(provider, client, providers.build_code_challenge(verifier))
     if refusal.error:
         raise providers.make_provider_error(client, refusal.error, refusal.error_description)
     device = providers.decode_response(body, DeviceAuthorizationResponse, client)
@@ -67,7 +67,7 @@ def begin_sign_in(
     return DeviceSignIn(device, verifier), instruction
 
 
-def _request_code(
+def _request_device_code(
     provider: providers.ProviderMetadata, client: providers.OidcClient, challenge: Mapping[str, str]
 ) -> tuple[bytes, providers.TokenAnswer]:
     """Request a device code from the provider; return the raw response body, and its OAuth error fields if any."""

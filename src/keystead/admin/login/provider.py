@@ -56,7 +56,7 @@ class TokenAnswer(msgspec.Struct, frozen=True):
         return f"TokenAnswer({self.error})"
 
 
-class IdClaims(msgspec.Struct, frozen=True):
+class IdTokenClaims(msgspec.Struct, frozen=True):
     """The ID token claims that this program uses."""
 
     iss: str
@@ -135,7 +135,7 @@ def make_provider_error(client: OidcClient, error: str, description: str = "") -
     )
 
 
-def parse_id_token(token: str, client: OidcClient) -> IdClaims:
+def parse_id_token(token: str, client: OidcClient) -> IdTokenClaims:
     """Return the claims of an ID token that was received from the provider over TLS.
 
     The signature is not verified here; the identity service does that. Raises ForbiddenError if the token is malformed,
@@ -144,7 +144,7 @@ def parse_id_token(token: str, client: OidcClient) -> IdClaims:
     _, _, rest = token.partition(".")
     payload = rest.partition(".")[0]
     try:
-        claims = msgspec.json.decode(urlsafe_b64decode(payload + "=" * (-len(payload) % 4)), type=IdClaims)
+        claims = msgspec.json.decode(urlsafe_b64decode(payload + "=" * (-len(payload) % 4)), type=IdTokenClaims)
     except (binascii.Error, ValueError):
         raise ForbiddenError(f"{client.issuer} returned a malformed ID token", "report this to its operator") from None
     audiences = [claims.aud] if isinstance(claims.aud, str) else claims.aud

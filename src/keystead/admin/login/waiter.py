@@ -31,7 +31,7 @@ class PendingSignIn(msgspec.Struct, frozen=True):
     cache_key: tuple[str, ...]
 
 
-class _Failure(msgspec.Struct, frozen=True):
+class _SignInFailure(msgspec.Struct, frozen=True):
     kind: str
     problem: str
     next_step: str
@@ -52,7 +52,7 @@ def wait_for_sign_in(pending: PendingSignIn, cache: LoginCache) -> TokenAnswer:
         check=False,
     )
     if ended.returncode == 0 and ended.stdout:
-        failure = msgspec.json.decode(ended.stdout, type=_Failure)
+        failure = msgspec.json.decode(ended.stdout, type=_SignInFailure)
         error_type = _ERROR_TYPES.get(failure.kind, OperatorError)
         raise error_type(failure.problem, failure.next_step)
     tokens = cache.read(TokenAnswer, *pending.cache_key) if ended.returncode == 0 else None
@@ -71,7 +71,7 @@ def _finish_sign_in(pending: PendingSignIn) -> None:
         else:
             tokens = device.finish_sign_in(pending.provider, pending.client, pending.flow, time.sleep)
     except OperatorError as error:
-        print_json(_Failure(type(error).__name__, error.problem, error.next_step))
+        print_json(_SignInFailure(type(error).__name__, error.problem, error.next_step))
     else:
         LoginCache(Path(pending.cache_directory)).write(tokens, *pending.cache_key)
 

@@ -29,7 +29,7 @@ from keystead.errors import ForbiddenError, NotFoundError, OperatorError, Servic
 from keystead.host.system import HostClock
 from keystead.host.terminal import ExitStatus, print_json, print_message
 from keystead.primitives.secret import Secret
-from keystead.services.storage.amendments import AmendmentStore
+from keystead.services.storage.amendments import MetadataUpdateStore
 from keystead.services.storage.object_store import ObjectStore
 from keystead.services.storage.stored_objects import ObjectReader, StoredObject
 from keystead.services.storage.ttl_cache import TtlCache
@@ -38,13 +38,13 @@ _REQUIRED_VARIABLES: Final = ("AWS_ENDPOINT_URL_KMS", "AWS_ACCESS_KEY_ID", "AWS_
 _AMZ_DATE_FORMAT: Final = "%Y%m%dT%H%M%SZ"
 
 
-class _UncachedAmendmentStore(AmendmentStore):
+class _UncachedMetadataUpdateStore(MetadataUpdateStore):
     """Always looks for the record of an object's later changes, such as a re-encrypted data key (its *amendment*).
 
     For a single object, that is cheaper than first listing the bucket's amendments, and needs no permission to list.
     """
 
-    async def may_exist(self, _bucket: str, /) -> bool:
+    async def may_exist_for_bucket(self, _bucket: str, /) -> bool:
         """Return True, so that every bucket is searched for records of later changes to an object's metadata."""
         return True
 
@@ -82,7 +82,9 @@ async def _decrypt_to_file(name: ObjectName, target: Path, url: str, signer: Sig
     store, clock = ObjectStore(url, signer, HostClock()), HostClock()
     await store.start()
     try:
-        reader = ObjectReader(store, _UncachedAmendmentStore(store, TtlCache(store, clock), _get_lowest_format_level))
+        reader = ObjectReader(
+            store, _UncachedMetadataUpdateStore(store, TtlCache(store, clock), _get_lowest_format_level)
+        )
         stored_object = await reader.find(name, {})
         stored_object.response.close()
         with _decrypt_any_data_key(stored_object) as key, _write_atomically(target) as output:

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Final
 
 from keystead.core.printable import escape_formulas, escape_unprintable
 from keystead.errors import UsageError
-from keystead.host.data_directory import DEFAULT_DATA_DIRECTORY, find_top_directory
+from keystead.host.data_directory import DEFAULT_DATA_DIRECTORY, find_main_data_directory
 
 if TYPE_CHECKING:
     from rich.console import Console
@@ -73,11 +73,11 @@ def format_start_command(data: Path) -> str:
     """
     from keystead.host.config import production  # noqa: PLC0415 - few commands need it
 
-    if data.absolute() == production.STATE_DIRECTORY / production.INCOMING_DIRECTORY:
+    if data.absolute() == production.STATE_DIRECTORY / production.INSTALL_STAGING_DIRECTORY:
         return (
             f"{format_command('init', '--operator-key', 'FILE', '--start')}, with the other options of the former host"
         )
-    return format_command("up", data=find_top_directory(data))
+    return format_command("up", data=find_main_data_directory(data))
 
 
 def create_console() -> "Console":

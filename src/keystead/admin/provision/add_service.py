@@ -31,7 +31,7 @@ from keystead.host.config.service_table import SERVICES, SINGLE_INSTANCE_SERVICE
 from keystead.host.config.toml_io import load
 from keystead.host.data_directory import DataDirectory
 from keystead.host.listener import format_url
-from keystead.host.service_permissions import PERMISSIONS
+from keystead.host.service_permissions import DOMAIN_PERMISSION_BY_SERVICE
 from keystead.host.terminal import ExitStatus, print_json, print_message
 from keystead.primitives.openssh import OperatorPublicKey
 
@@ -87,7 +87,7 @@ def add_service(service: ServiceOptions, approval: requests.RequestOptions | Non
     with production_host.lock_host(options):
         settings, desired = _plan_configurations(host, service, options)
         is_running = host.root == Path("/") and service_restarts.is_host_running()
-        left_to_operator = _list_manual_restarts(host, dependents) if is_running else []
+        left_to_operator = _list_modules_to_restart_manually(host, dependents) if is_running else []
         dependents = [name for name in dependents if name not in left_to_operator]
         if is_running:
             service_restarts.require_ready(dependents)
@@ -110,13 +110,13 @@ def add_service(service: ServiceOptions, approval: requests.RequestOptions | Non
         and public_key is not None
         and host.domain.find_operator(derive_operator_id(public_key)) is None
     ):
-        return _request_adding_service_operator(host, service_name, public_key, approval)
+        return _request_service_key_approval(host, service_name, public_key, approval)
     if as_json:
         print_json(ServiceReport(service_name, sorted(desired)))
     return ExitStatus.DONE
 
 
-def _list_manual_restarts(host: _ExistingHost, dependents: list[str]) -> list[str]:
+def _list_modules_to_restart_manually(host: _ExistingHost, dependents: list[str]) -> list[str]:
     """Return the modules in ``dependents`` that the operator must restart by hand.
 
     That is all of them if any module has its root secret only in memory, and otherwise none. Such modules hold copies
@@ -169,7 +169,7 @@ def _build_host_options(host: _ExistingHost, service: ServiceOptions) -> HostOpt
     certificate, key = (None if path is None else Path(path) for path in (front_end.tls_cert, front_end.tls_key))
     is_generated = certificate == production.CERTIFICATE_FILE
     return HostOptions(
-        layout=production.Layout.SYSTEMD,
+        layout=production.DeploymentLayout.SYSTEMD,
         root=host.root,
         region=None,
         account_id=None,
@@ -218,14 +218,14 @@ def _plan_configurations(
         key_stores=production.KEY_STORE_BACKENDS_FILE if service_name == service_names.KEY_STORES else None,
         **service.select_changed_settings(),
     )
-    desired = added_service.configure_service(service_name, host.configurations, previous_settings, settings)
+    desired = added_service.configure_added_service(service_name, host.configurations, previous_settings, settings)
     if SERVICES[service_name].uses_database:
         if service_name != service_names.STORAGE:  # only that service shares the front end's key stores
             region = replace(region, key_stores="", remote_key_stores=[], events="", remote_events=[])
         repository = _plan_database_access(host, service_name)[0]
         desired[service_name] = replace(desired[service_name], regions=[replace(region, repository=repository)])
     if service_name in host.configurations:
-        _require_same_option(service_name, host.configurations[service_name], desired.pop(service_name))
+        _require_unchanged_service_setting(service_name, host.configurations[service_name], desired.pop(service_name))
     return settings, desired
 
 
@@ -238,7 +238,7 @@ def _check_key_store_backends(root: Path) -> None:
     load(path, schema.KeyStoreBackends)
 
 
-def _require_same_option(service_name: str, current: msgspec.Struct, desired: msgspec.Struct) -> None:
+def _require_unchanged_service_setting(service_name: str, current: msgspec.Struct, desired: msgspec.Struct) -> None:
     """Raise ForbiddenError if the service exists with a different setting, which the command would ignore."""
     field = SERVICES[service_name].option_field
     if field and getattr(current, field) != getattr(desired, field):
@@ -276,7 +276,7 @@ def _write_secrets(host: _ExistingHost, service_name: str, options: HostOptions)
         service_files.ensure_tls_server_certificate(host.root, service_name, names)
     if options.identity and options.tls_names and options.identity_tls_cert is None:
         service_files.ensure_identity_certificate(host.root, options.tls_names)
-    if service_name not in PERMISSIONS and not SERVICES[service_name].publishes_key:
+    if service_name not in DOMAIN_PERMISSION_BY_SERVICE and not SERVICES[service_name].publishes_key:
         return None
     public_key = service_files.ensure_operator_key(host.root, service_name)
     if SERVICES[service_name].publishes_key:
@@ -309,7 +309,7 @@ def _add_service_endpoint(
     return endpoints
 
 
-def _request_adding_service_operator(
+def _request_service_key_approval(
     host: _ExistingHost, service_name: str, public_key: OperatorPublicKey, approval: requests.RequestOptions
 ) -> int:
     """Request the domain change that adds the service's public key as an operator.
@@ -317,7 +317,9 @@ def _request_adding_service_operator(
     The operator's name starts with the host's name, so that ``remove-host`` finds it.
     """
     operator = Operator.from_public_key(
-        f"{host.name}-{service_name}" if host.name else service_name, public_key, frozenset({PERMISSIONS[service_name]})
+        f"{host.name}-{service_name}" if host.name else service_name,
+        public_key,
+        frozenset({DOMAIN_PERMISSION_BY_SERVICE[service_name]}),
     )
     fingerprint = compute_operator_fingerprint(operator)
     print_message(f"the key of {operator.name} has the fingerprint {fingerprint}; it works once a quorum approves it")

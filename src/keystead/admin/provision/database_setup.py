@@ -16,7 +16,7 @@ from keystead.admin.provision.host_options import HostOptions
 from keystead.bootstrap.runtime import service_config
 from keystead.core.protocols.introductions import (
     DATABASE_CLIENT_USER,
-    INTRODUCTION_CODEC,
+    HOST_ANNOUNCEMENT_CODEC,
     SERVER_CERTIFICATE_COMMON_NAME,
     Address,
     DatabaseHostAnnouncement,
@@ -44,9 +44,9 @@ INSTALL_PACKAGES_COMMAND: Final = (
 )
 """The units are masked because the packages would start their own servers, etcd without authentication."""
 INSTALL_PATRONI_COMMAND: Final = "deploy/systemd/install patroni"
-SERVER_UNIT: Final = "keystead-database-server.service"
-DATABASE_SYSTEMD_UNITS: Final = ("keystead-database.service", SERVER_UNIT)
-AGENT_CONFIG_FILE: Final = production.CONFIGURATION_DIRECTORY / f"{service_names.DATABASE}.toml"
+DATABASE_SERVER_UNIT: Final = "keystead-database-server.service"
+DATABASE_SYSTEMD_UNITS: Final = ("keystead-database.service", DATABASE_SERVER_UNIT)
+DATABASE_AGENT_CONFIG_FILE: Final = production.CONFIGURATION_DIRECTORY / f"{service_names.DATABASE}.toml"
 """Only hosts with a database server have this file."""
 STARTUP_TIMEOUT_SECONDS: Final = 120.0
 """How long a new database may take to accept connections."""
@@ -66,7 +66,7 @@ def select_database_url(url: str | None, *, is_own: bool) -> str | None:
 
 def check_prerequisites(options: HostOptions) -> None:
     """Raise OperatorError unless this host can run a database server."""
-    if options.layout != production.Layout.SYSTEMD or options.root != Path("/"):
+    if options.layout != production.DeploymentLayout.SYSTEMD or options.root != Path("/"):
         raise UsageError(
             "--own-database works only with systemd on this host", "omit --layout and --root, or give --database"
         )
@@ -103,8 +103,8 @@ def set_up_server(incoming: Path, domain: str, options: HostOptions, *, is_first
         folder.chmod(0o755)  # the agent starts before the other files are placed
     shutil.chown(builtin_database.PUBLIC_DIRECTORY, SERVER_CERTIFICATE_COMMON_NAME)
     database_users.issue_missing_certificates(list_database_clients(options))
-    if not AGENT_CONFIG_FILE.exists():
-        systemd_units.write_public_file(AGENT_CONFIG_FILE, toml_io.dump(_build_agent_configuration()))
+    if not DATABASE_AGENT_CONFIG_FILE.exists():
+        systemd_units.write_public_file(DATABASE_AGENT_CONFIG_FILE, toml_io.dump(_build_agent_configuration()))
     if is_first:
         systemd_units.reload_systemd()
         systemd_units.run_command("systemctl", "start", *DATABASE_SYSTEMD_UNITS)
@@ -126,7 +126,7 @@ def _create_server_files(incoming: Path, domain: DomainId, options: HostOptions,
     if is_first:
         disk.write(files.FORCE_NEW_CLUSTER_MARKER_FILE, b"")
     introduction = DatabaseHostAnnouncement(domain, coordinator.operator, options.name, address, server, client)
-    disk.write(files.HOST_ANNOUNCEMENT_FILE, INTRODUCTION_CODEC.encode(introduction, coordinator.key.sign_ed25519))
+    disk.write(files.HOST_ANNOUNCEMENT_FILE, HOST_ANNOUNCEMENT_CODEC.encode(introduction, coordinator.key.sign_ed25519))
 
 
 def _build_agent_configuration() -> schema.DatabaseConfiguration:

@@ -13,9 +13,15 @@ from typing import Final
 
 from keystead.admin.output.formatting import format_command
 from keystead.admin.provision import systemd_units
-from keystead.admin.provision.database_setup import AGENT_CONFIG_FILE, SERVER_UNIT, require_patroni
-from keystead.core.database_health import ServerStatus, Standing, classify_servers, find_host, is_safe_patroni
-from keystead.core.protocols.introductions import INTRODUCTION_CODEC
+from keystead.admin.provision.database_setup import DATABASE_AGENT_CONFIG_FILE, DATABASE_SERVER_UNIT, require_patroni
+from keystead.core.database_health import (
+    ServerStatus,
+    Standing,
+    classify_servers,
+    find_host_by_server_state,
+    is_safe_patroni,
+)
+from keystead.core.protocols.introductions import HOST_ANNOUNCEMENT_CODEC
 from keystead.errors import ForbiddenError, PeerUnavailable, UnreachableError
 from keystead.host.config.schema import DatabaseConfiguration
 from keystead.host.config.toml_io import load
@@ -32,11 +38,11 @@ class PatroniClusterClient:
     """Client of all hosts' database servers. It bypasses this host's database agent, which may be an old version."""
 
     def __init__(self) -> None:
-        configuration = load(AGENT_CONFIG_FILE, DatabaseConfiguration)
+        configuration = load(DATABASE_AGENT_CONFIG_FILE, DatabaseConfiguration)
         paths = (configuration.directory, configuration.public_directory, configuration.sockets, configuration.programs)
         self._folders = files.DatabaseDirectories(*map(Path, paths))
         disk = HostDisk(self._folders.own)
-        self._own = INTRODUCTION_CODEC.decode(disk.read(files.HOST_ANNOUNCEMENT_FILE) or b"")
+        self._own = HOST_ANNOUNCEMENT_CODEC.decode(disk.read(files.HOST_ANNOUNCEMENT_FILE) or b"")
         self._hosts = [self._own, *(host.introduction for host in files.read_accepted_hosts(disk).hosts)]
         self.own_name = self._own.name
 
@@ -50,12 +56,12 @@ class PatroniClusterClient:
             asyncio.run(patroni.Patroni(self._own, self._folders).switch_over(successor))
 
 
-def check_server() -> None:
+def require_upgradable_server() -> None:
     """Raise OperatorError if this host's server could not be upgraded now. Call it before anything is changed."""
-    if not AGENT_CONFIG_FILE.exists():
+    if not DATABASE_AGENT_CONFIG_FILE.exists():
         return
     require_patroni()
-    if not _is_running_other_patroni():
+    if not _is_running_different_patroni_version():
         return
     cluster = PatroniClusterClient()
     statuses = cluster.fetch_statuses()
@@ -71,14 +77,14 @@ def check_server() -> None:
 
 def upgrade_server() -> bool:
     """Restart the server if it runs a different Patroni, and return whether it did; raises OperatorError."""
-    if not AGENT_CONFIG_FILE.exists() or not _is_running_other_patroni():
+    if not DATABASE_AGENT_CONFIG_FILE.exists() or not _is_running_different_patroni_version():
         return False
     cluster = PatroniClusterClient()
     name, before = cluster.own_name, _fetch_server_states(cluster)
     if before.get(name) == "primary" and {"synchronous", "standby"} & set(before.values()):
         _wait_until(cluster, lambda standings: _switch_over_if_primary(cluster, standings), "no standby has taken over")
         print_message("the primary of the database has handed over")
-    systemd_units.run_command("systemctl", "restart", SERVER_UNIT)
+    systemd_units.run_command("systemctl", "restart", DATABASE_SERVER_UNIT)
     if before.get(name) in _HEALTHY_SERVER_STATES:
         # Wait until the cluster has its primary and synchronous standby again, so that it is safe to restart the next
         # host.
@@ -86,15 +92,18 @@ def upgrade_server() -> bool:
         _wait_until(
             cluster,
             lambda standings: standings.get(name) in _HEALTHY_SERVER_STATES and needed <= set(standings.values()),
-            f"{SERVER_UNIT} has not rejoined the cluster after its restart",
+            f"{DATABASE_SERVER_UNIT} has not rejoined the cluster after its restart",
         )
-    print_message(f"{SERVER_UNIT} runs {Path(patroni.PATRONI_EXECUTABLE).resolve()}")
+    print_message(f"{DATABASE_SERVER_UNIT} runs {Path(patroni.PATRONI_EXECUTABLE).resolve()}")
     return True
 
 
 def _switch_over_if_primary(cluster: PatroniClusterClient, standings: Mapping[str, Standing]) -> bool:
     """Request a switchover if this host is still the primary; return whether another host has taken over."""
-    primary, successor = find_host(standings, "primary"), find_host(standings, "synchronous")
+    primary, successor = (
+        find_host_by_server_state(standings, "primary"),
+        find_host_by_server_state(standings, "synchronous"),
+    )
     if primary == cluster.own_name and successor is not None:
         cluster.request_switchover(successor)
     return primary not in {None, cluster.own_name}
@@ -110,14 +119,15 @@ def _wait_until(cluster: PatroniClusterClient, is_done: Callable[[Mapping[str, S
     while not is_done(_fetch_server_states(cluster)):
         if time.monotonic() > deadline:
             raise UnreachableError(
-                failure, f"read {format_command('status')} and journalctl -u {SERVER_UNIT}, and repeat the command"
+                failure,
+                f"read {format_command('status')} and journalctl -u {DATABASE_SERVER_UNIT}, and repeat the command",
             )
         time.sleep(POLL_INTERVAL_SECONDS)
 
 
-def _is_running_other_patroni() -> bool:
+def _is_running_different_patroni_version() -> bool:
     """Return whether the server's unit is running a Patroni other than the installed one."""
-    pid = systemd_units.run_command("systemctl", "show", "--property=MainPID", "--value", SERVER_UNIT).strip()
+    pid = systemd_units.run_command("systemctl", "show", "--property=MainPID", "--value", DATABASE_SERVER_UNIT).strip()
     try:
         arguments = Path("/proc", pid, "cmdline").read_bytes().split(b"\0")
     except (FileNotFoundError, ProcessLookupError):  # the process id of a stopped unit is 0

@@ -10,7 +10,7 @@ from collections.abc import Collection
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from keystead.core.protocols.introductions import INTRODUCTION_CODEC
+from keystead.core.protocols.introductions import HOST_ANNOUNCEMENT_CODEC
 from keystead.host import builtin_database, open_directories
 from keystead.host.config import production
 from keystead.host.system import HostDisk
@@ -27,7 +27,7 @@ def issue_missing_certificates(services: Collection[str] = ()) -> None:
     introduction = HostDisk(builtin_database.STATE_DIRECTORY).read(files.HOST_ANNOUNCEMENT_FILE)
     if introduction is None:
         return
-    organization = INTRODUCTION_CODEC.decode(introduction).signer.hex()
+    organization = HOST_ANNOUNCEMENT_CODEC.decode(introduction).signer.hex()
     # The agent owns the parent directory, and could replace this one with a symbolic link.
     with open_directories.open_or_create_directory(
         builtin_database.PUBLIC_DIRECTORY / service_users.CREDENTIALS_DIRECTORY
@@ -40,7 +40,7 @@ def issue_missing_certificates(services: Collection[str] = ()) -> None:
 
 def discard_certificates() -> None:
     """Delete the client certificates for this host's previous database server, which a new server would reject."""
-    (builtin_database.PUBLIC_DIRECTORY / service_users.USERS_ACTIVE_MARKER_FILE).unlink(missing_ok=True)
+    (builtin_database.PUBLIC_DIRECTORY / service_users.SERVICE_USERS_ACTIVE_MARKER_FILE).unlink(missing_ok=True)
     shutil.rmtree(builtin_database.PUBLIC_DIRECTORY / service_users.CREDENTIALS_DIRECTORY, ignore_errors=True)
 
 

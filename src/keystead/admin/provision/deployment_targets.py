@@ -20,7 +20,7 @@ from keystead.host.config import production, toml_io
 from keystead.host.config.service_table import SERVICES, select_tls_servers
 from keystead.host.data_directory import Installation
 from keystead.host.listener import format_url
-from keystead.host.service_permissions import PERMISSIONS
+from keystead.host.service_permissions import DOMAIN_PERMISSION_BY_SERVICE
 from keystead.host.system import HostClock, HostDisk
 from keystead.persistence import sqlite
 from keystead.persistence.copying import move_to_postgresql
@@ -105,7 +105,7 @@ class _SingleHostTarget(DeploymentTarget):
         modules, state = tuple(settings.modules), options.state_directory
         operators = {
             service: options.name if service == service_names.LINK else service
-            for service in PERMISSIONS
+            for service in DOMAIN_PERMISSION_BY_SERVICE
             if SERVICES[service].enabled_by and SERVICES[service].is_enabled(options)
         }
         services_with_new_keys = [
@@ -131,7 +131,7 @@ class _SingleHostTarget(DeploymentTarget):
         )
         next_commands = self.list_start_commands(settings) if options.root == Path("/") and not options.start else []
         for service in services_with_new_keys:
-            permission = str(PERMISSIONS[service].name).lower()
+            permission = str(DOMAIN_PERMISSION_BY_SERVICE[service].name).lower()
             key = production.STATE_DIRECTORY / f"{service_names.locate_operator_key(service)}.pub"
             request = ("domain", "request", "add-operator", operators[service], key, "--permission", permission)
             next_commands.append(formatting.format_command(*request, data=production.STATE_DIRECTORY))
@@ -155,11 +155,15 @@ class SystemdTarget(_SingleHostTarget):
 
     def read_accounts(self, root: Path) -> production.UnixAccounts:
         """Return the users and groups of the host in ``root``; raises NotFoundError if their files are missing."""
-        return production.read_accounts(root)
+        return production.read_unix_accounts(root)
 
     def choose_module_count(self, devices: int, core_setting: int, minimum: int) -> int:
         """Return the number of security modules: one per HSM, or without HSMs a number that suits the CPU cores."""
-        return max(devices, minimum) if devices else cores.count_modules(cores.resolve_setting(core_setting), minimum)
+        return (
+            max(devices, minimum)
+            if devices
+            else cores.compute_module_count(cores.resolve_core_count(core_setting), minimum)
+        )
 
     def install_prerequisites(self, root: Path) -> None:
         """Create users and directories, and install the units unless the host already has them."""
@@ -236,7 +240,7 @@ class KubernetesTarget(DeploymentTarget):
 
     def check_options(self, options: HostOptions) -> None:
         """Raise UsageError for options that the chart does not support."""
-        _check_tls_servers_of_pods(options)
+        _check_kubernetes_tls_options(options)
         if options.root == Path("/"):
             raise UsageError(
                 "--layout kubernetes needs a directory for the generated objects",
@@ -305,7 +309,7 @@ class KubernetesTarget(DeploymentTarget):
         )
 
 
-def _check_tls_servers_of_pods(options: HostOptions) -> None:
+def _check_kubernetes_tls_options(options: HostOptions) -> None:
     for name, server in select_tls_servers(options).items():
         if server.port != SERVICES[name].tls_port:
             raise UsageError(
@@ -327,10 +331,10 @@ def _renumber_modules(incoming: Path, settings: production.ProductionSettings) -
     return msgspec.structs.replace(settings, modules=dict(zip(names, settings.modules.values(), strict=True)))
 
 
-DEPLOYMENT_TARGETS: Final[Mapping[production.Layout, DeploymentTarget]] = {
-    production.Layout.SYSTEMD: SystemdTarget(),
-    production.Layout.CONTAINERS: ContainerTarget(),
-    production.Layout.KUBERNETES: KubernetesTarget(),
+DEPLOYMENT_TARGETS: Final[Mapping[production.DeploymentLayout, DeploymentTarget]] = {
+    production.DeploymentLayout.SYSTEMD: SystemdTarget(),
+    production.DeploymentLayout.CONTAINERS: ContainerTarget(),
+    production.DeploymentLayout.KUBERNETES: KubernetesTarget(),
 }
 
 

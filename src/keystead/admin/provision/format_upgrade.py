@@ -23,7 +23,7 @@ from keystead.persistence.domain_directory import read_format_level
 from keystead.transport.clients.coordinator_client import fetch_format_levels
 from keystead.transport.unix import UnixNetwork
 
-_PUBLICATION_TIMEOUT_SECONDS: Final = 5.0
+_FORMAT_LEVEL_FILE_TIMEOUT_SECONDS: Final = 5.0
 """How long to wait for the coordinator to write the level to the domain directory, which it does once a second."""
 _POLL_INTERVAL_SECONDS: Final = 0.05
 
@@ -68,17 +68,17 @@ def finish_upgrade(data: Path, *, yes: bool, as_json: bool) -> int:
             _require_confirmation(report, data)
         report = _build_report(_query_format_levels(MAX_SUPPORTED_FORMAT_LEVEL))
     _prevent_rollback(report.level)
-    _wait_until_published(report.level)
+    _wait_for_format_level_file(report.level)
     _print_report(report, data, as_json=as_json)
     return ExitStatus.DONE
 
 
-def _wait_until_published(level: int) -> None:
+def _wait_for_format_level_file(level: int) -> None:
     """Wait until the coordinator has written the new format level to the file that other commands read.
 
     The level is in force even if the wait times out.
     """
-    deadline = time.monotonic() + _PUBLICATION_TIMEOUT_SECONDS
+    deadline = time.monotonic() + _FORMAT_LEVEL_FILE_TIMEOUT_SECONDS
     while read_format_level(HostDisk(DOMAIN_DIRECTORY)) < level and time.monotonic() < deadline:
         time.sleep(_POLL_INTERVAL_SECONDS)
 
@@ -88,7 +88,7 @@ def _prevent_rollback(level: int) -> None:
     directory = DataDirectory(Path())
     installation = directory.read_installation()
     if installation is not None and installation.format_level < level and is_managed_by_up_command(directory.path):
-        directory.replace_installation(replace(installation, format_level=level))
+        directory.replace_installation_record(replace(installation, format_level=level))
 
 
 def undo_upgrade(data: Path, *, as_json: bool) -> int:

@@ -48,9 +48,12 @@ def set_cores(root: Path, number: int, *, as_json: bool) -> int:
     for file, schema_type in files.items():
         load(file, schema_type)  # so that none is changed if one is damaged
     changed = [str(file) for file in files if _update_file(file, number)]
-    effective_cores = cores.resolve_setting(number)
+    effective_cores = cores.resolve_core_count(number)
     report = CpuCoresReport(
-        number, cores.count_front_ends(effective_cores), cores.count_authentication_services(effective_cores), changed
+        number,
+        cores.compute_front_end_count(effective_cores),
+        cores.compute_authentication_service_count(effective_cores),
+        changed,
     )
     if as_json:
         print_json(report)

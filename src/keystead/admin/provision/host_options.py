@@ -14,7 +14,7 @@ from keystead.host.data_directory import Installation
 class HostOptions(HostSettings, frozen=True, kw_only=True):
     """The command-line options that ``keystead init`` and ``keystead join`` share."""
 
-    layout: production.Layout
+    layout: production.DeploymentLayout
     root: Path
     region: str | None
     account_id: str | None
@@ -56,7 +56,7 @@ class HostOptions(HostSettings, frozen=True, kw_only=True):
                 if self.tls_cert is not None:
                     names = up.read_certificate_names(install_files.resolve_in_root(self.root, self.tls_cert))
                 # Other containers and pods reach the service by this name.
-                alias = () if self.layout == production.Layout.SYSTEMD else (pods.format_host_name(service),)
+                alias = () if self.layout == production.DeploymentLayout.SYSTEMD else (pods.format_host_name(service),)
                 chosen = up.choose_certificate_names(server, self.host, names)
                 planned[service] = tuple(dict.fromkeys((*chosen, *alias)))
         return planned

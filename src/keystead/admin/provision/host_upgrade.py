@@ -18,7 +18,7 @@ import msgspec
 import keystead
 from keystead.admin.output.formatting import format_command
 from keystead.admin.provision import database_upgrade, database_users, systemd_units
-from keystead.admin.provision.database_setup import SERVER_UNIT
+from keystead.admin.provision.database_setup import DATABASE_SERVER_UNIT
 from keystead.admin.status.health import query_health
 from keystead.core.format_level import VERSION_BY_LEVEL
 from keystead.errors import ForbiddenError, NotFoundError, UnreachableError
@@ -85,7 +85,7 @@ def upgrade_host(*, back: bool, as_json: bool) -> int:
     """Replace the units, and restart each service once the previous one is ready; raises OperatorError."""
     _require_systemd_host()
     if not back:
-        database_upgrade.check_server()
+        database_upgrade.require_upgradable_server()
     installed = _restore_previous_units() if back else _install_new_units()
     if not back:
         database_users.issue_missing_certificates()
@@ -101,7 +101,7 @@ def upgrade_host(*, back: bool, as_json: bool) -> int:
         else:
             _restart_unit(unit, progress)
     if not back and database_upgrade.upgrade_server():  # after its agent, which writes its configuration
-        ordered.append(SERVER_UNIT)
+        ordered.append(DATABASE_SERVER_UNIT)
     program = _update_command_symlink(installed)  # last, because an older program could not repeat this command
     PROGRESS_FILE.unlink(missing_ok=True)
     if as_json:
@@ -162,7 +162,7 @@ def _restore_previous_units() -> dict[str, str]:
     _check_rollback_possible(_find_program(previous))
     for name in systemd_units.render_units().keys() - previous.keys():
         (systemd_units.UNIT_DIRECTORY / name).unlink(missing_ok=True)
-    for name in previous.keys() - {SERVER_UNIT}:
+    for name in previous.keys() - {DATABASE_SERVER_UNIT}:
         systemd_units.write_public_file(systemd_units.UNIT_DIRECTORY / name, previous[name])
     systemd_units.reload_systemd()
     return previous

@@ -59,12 +59,12 @@ def initialize_host(
 
     with production_host.lock_host(options) as incoming:
         if (complete := production_host.find_complete_installation(incoming, options)) is not None:
-            _print_already_complete(complete, options.state_directory, as_json=as_json)
+            _print_already_set_up(complete, options.state_directory, as_json=as_json)
             production_host.start_services(options, wait=True)
             return ExitStatus.DONE
         if (installation := incoming.read_installation()) is None:
             production_host.check_database(options)
-            production_host.prepare_incoming_directory(incoming, options)
+            production_host.prepare_staging_directory(incoming, options)
             _create_domain(incoming, options, operators)
         elif len(keys) > 1:
             _require_existing_operators(operators, installation.domain, incoming.path, options.state_directory)
@@ -74,7 +74,7 @@ def initialize_host(
         if root_user is not None and credentials is not None:
             _write_credentials(credentials, root_user)
         _print_report(_build_report(host, keys, root_user, credentials), as_json=as_json)
-        production_host.remove_incoming_directory(incoming)
+        production_host.remove_staging_directory(incoming)
     production_host.start_services(options, wait=True)
     return ExitStatus.DONE
 
@@ -86,7 +86,7 @@ def _index_key_files_by_operator(keys: Sequence[Path], options: HostOptions) -> 
             f"a quorum of {options.quorum} needs at least that many operators", "repeat --operator-key for each person"
         )
     if len(keys) == 1:
-        return {service_names.HUMAN_OPERATOR: keys[0]}
+        return {service_names.FIRST_HUMAN_OPERATOR_NAME: keys[0]}
     keys_by_name = {key.name: key for key in keys}
     for name in keys_by_name:
         if name == options.name or not production_host.is_available_name(name):
@@ -158,7 +158,7 @@ def _ensure_operator_key(path: Path, name: str) -> None:
 
 def _move_operator_key(incoming: Path, target: Path) -> None:
     """Move the operator's key out of a data directory that ``keystead up`` created."""
-    source = incoming / service_names.locate_operator_key(service_names.HUMAN_OPERATOR)
+    source = incoming / service_names.locate_operator_key(service_names.FIRST_HUMAN_OPERATOR_NAME)
     if source.exists():
         if not target.exists():
             files.write_secret(target, source.read_bytes())
@@ -211,7 +211,7 @@ def _format_access_key_lines(report: InitReport) -> tuple[str, ...]:
     return f"  access key      {report.access_key_id}", f"  secret key      {report.secret_access_key}"
 
 
-def _print_already_complete(installation: data_directory.Installation, state: Path, *, as_json: bool) -> None:
+def _print_already_set_up(installation: data_directory.Installation, state: Path, *, as_json: bool) -> None:
     if as_json:
         print_json({"domain": installation.domain, "data": str(state)})
     print_message(f"{state} is complete already; no key and no setting was changed")

@@ -20,10 +20,10 @@ from keystead.primitives.certificates import create_self_signed
 from keystead.primitives.openssh import OperatorKey
 from keystead.primitives.randomness import SystemRandomness
 
-STATE_DIRECTORIES: Final[Mapping[str, production.OwnedDirectory]] = {
+STATE_DIRECTORIES: Final[Mapping[str, production.DirectoryOwnership]] = {
     **{name: production.describe_state_directory(name) for name, service in SERVICES.items() if service.has_state},
-    production.DOMAIN_DIRECTORY.name: production.OWNED_DOMAIN_DIRECTORY,
-    production.REPOSITORY_DIRECTORY.name: production.OWNED_REPOSITORY_DIRECTORY,
+    production.DOMAIN_DIRECTORY.name: production.DOMAIN_DIRECTORY_OWNERSHIP,
+    production.REPOSITORY_DIRECTORY.name: production.REPOSITORY_DIRECTORY_OWNERSHIP,
 }
 
 
@@ -62,9 +62,9 @@ def _is_unsafe_entry(status: os.stat_result) -> bool:
 def install_state_files(incoming: Path, modules: Sequence[str], root: Path, accounts: production.UnixAccounts) -> None:
     """Move each service's files, the SQLite database and the domain's documents to their directories."""
     _move_database_to_own_directory(incoming)
-    for name in (*modules, *map(service_names.format_device_name, modules), *STATE_DIRECTORIES):
+    for name in (*modules, *map(service_names.format_device_service_name, modules), *STATE_DIRECTORIES):
         directory = STATE_DIRECTORIES.get(name) or production.describe_state_directory(name)
-        shared = directory in {production.OWNED_DOMAIN_DIRECTORY, production.OWNED_REPOSITORY_DIRECTORY}
+        shared = directory in {production.DOMAIN_DIRECTORY_OWNERSHIP, production.REPOSITORY_DIRECTORY_OWNERSHIP}
         is_volume = (
             name == service_names.EVENTS and resolve_in_root(root, directory.path).is_dir()
         )  # empty, and still owned by root
@@ -82,7 +82,7 @@ def _move_database_to_own_directory(incoming: Path) -> None:
         path.rename(directory / f"{production.SQLITE_FILE.name}{suffix}")
 
 
-def _move_tree(source: Path, target: int, directory: production.OwnedDirectory, owner: tuple[int, int]) -> None:
+def _move_tree(source: Path, target: int, directory: production.DirectoryOwnership, owner: tuple[int, int]) -> None:
     """Move a directory's files into the open directory ``target``, and set their owner and mode.
 
     The service may already be running, and may be compromised, so no path is resolved through its directory.
@@ -196,10 +196,10 @@ def create_runtime_directories(
         service_name: production.describe_state_directory(service_name)
         for service_name in (*settings.modules, *services)
     }
-    for name, directory in (directories | {service_names.AUDIT: production.OWNED_AUDIT_SOCKET_DIRECTORY}).items():
+    for name, directory in (directories | {service_names.AUDIT: production.AUDIT_SOCKET_DIRECTORY_OWNERSHIP}).items():
         (runtime / name).mkdir(exist_ok=True)
         os.chown(runtime / name, *accounts.look_up_ids(directory.user, directory.group))
-        (runtime / name).chmod(directory.mode if directory is production.OWNED_AUDIT_SOCKET_DIRECTORY else 0o710)
+        (runtime / name).chmod(directory.mode if directory is production.AUDIT_SOCKET_DIRECTORY_OWNERSHIP else 0o710)
 
 
 def link_data_directory(state: Path, modules: tuple[str, ...], endpoints: endpoint.Endpoint) -> None:

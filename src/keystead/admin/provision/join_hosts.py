@@ -33,19 +33,19 @@ from keystead.host.config.service_table import SERVICES
 from keystead.host.config.toml_io import dump, load
 from keystead.host.data_directory import DOMAIN_DIRECTORY, DataDirectory, Installation
 from keystead.host.safe_paths import read_regular_file
-from keystead.host.service_permissions import PERMISSIONS
+from keystead.host.service_permissions import DOMAIN_PERMISSION_BY_SERVICE
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
 from keystead.primitives.openssh import OperatorPublicKey
 from keystead.primitives.randomness import SystemRandomness
 from keystead.primitives.signatures import IdentityPublicKey
 
 T = TypeVar("T")
-APPLICATION_FILE: Final = "application.json"
+JOIN_REQUEST_FILE: Final = "application.json"
 """File in the data directory of a new host that contains its request to join the domain."""
 _LINK_PUBLIC_KEY_FILE: Final = f"{service_names.locate_operator_key(service_names.LINK)}.pub"
 """Relative to the host's data directory."""
 _MODULE_PREFIX: Final = "module-"
-_HOST_INDEPENDENT_ADDRESSES: Final = frozenset({"0.0.0.0", "::", "127.0.0.1", "::1"})  # noqa: S104 - nothing listens here
+_WILDCARD_AND_LOOPBACK_ADDRESSES: Final = frozenset({"0.0.0.0", "::", "127.0.0.1", "::1"})  # noqa: S104 - nothing listens here
 
 
 class Invitation(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -90,10 +90,10 @@ class HostJoinRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
             Operator.from_public_key(
                 format_operator_name(self.host.name, service),
                 OperatorPublicKey.from_line(line),
-                frozenset({PERMISSIONS[service]}),
+                frozenset({DOMAIN_PERMISSION_BY_SERVICE[service]}),
             )
             for service, line in self.operators.items()
-            if service in PERMISSIONS
+            if service in DOMAIN_PERMISSION_BY_SERVICE
         ]
         try:
             operators = tuple(sorted(unsorted_operators, key=lambda entry: entry.id))
@@ -134,7 +134,7 @@ def read_invitation(path: Path, expected_fingerprint: str | None) -> Invitation:
     return _decode_json_file(path, content, Invitation)
 
 
-def read_application(path: Path) -> tuple[HostJoinRequest, AddHost]:
+def read_join_request(path: Path) -> tuple[HostJoinRequest, AddHost]:
     """Return a new host's join request, and the domain change that adds the host; raises OperatorError."""
     application = _decode_json_file(path, files.read_document(path), HostJoinRequest)
     try:
@@ -193,7 +193,7 @@ def write_invitation(root: Path, address: str | None, output: Path, *, as_json: 
         documents={
             path.name: read_regular_file(path)
             for path in sorted((data / DOMAIN_DIRECTORY).iterdir())
-            if path.is_file() and path.name != other_hosts.LINK_HOSTS_FILE
+            if path.is_file() and path.name != other_hosts.DISCOVERED_HOSTS_FILE
         },
     )
     content = msgspec.json.format(msgspec.json.encode(invitation))
@@ -215,7 +215,7 @@ def _suggest_join_options(root: Path) -> Iterator[str]:
     file = resolve_in_root(root, production.CONFIGURATION_DIRECTORY) / f"{service_names.CRYPTOGRAPHY}.toml"
     front_end = load(file, schema.CryptographyConfiguration) if file.exists() else None
     if front_end is not None and front_end.tls_cert and front_end.tls_key:
-        yield from ("--host", front_end.host if front_end.host in _HOST_INDEPENDENT_ADDRESSES else "HOST")
+        yield from ("--host", front_end.host if front_end.host in _WILDCARD_AND_LOOPBACK_ADDRESSES else "HOST")
         if Path(front_end.tls_cert) == production.CERTIFICATE_FILE:
             for name in read_certificate_names(resolve_in_root(root, production.CERTIFICATE_FILE)):
                 yield from ("--tls-name", name)
@@ -229,7 +229,7 @@ def _suggest_join_options(root: Path) -> Iterator[str]:
 
 def accept_join_request(root: Path, application: Path, expected_fingerprint: str | None, *, as_json: bool) -> int:
     """Record the address of a new host, so that this host's services can use its services."""
-    applicant, change = read_application(application)
+    applicant, change = read_join_request(application)
     fingerprint = compute_host_fingerprint(change)
     _check_fingerprint(application, fingerprint, expected_fingerprint)
     installation, _ = _read_link_configuration(root)
@@ -284,20 +284,20 @@ def join_domain(options: HostOptions, invitation: Invitation, *, as_json: bool) 
 
     with production_host.lock_host(options) as incoming:
         if (complete := production_host.find_complete_installation(incoming, options)) is not None:
-            _print_already_complete(complete, options.state_directory, as_json=as_json)
+            _print_already_set_up(complete, options.state_directory, as_json=as_json)
             production_host.start_services(options)
             return ExitStatus.DONE
         if incoming.read_installation() is None:
             if options.root == Path("/"):  # while an image is built, the database may be unreachable
                 production_host.check_database(options, invitation.domain)
-            production_host.prepare_incoming_directory(incoming, options)
-            _create_application(incoming, options, invitation)
+            production_host.prepare_staging_directory(incoming, options)
+            _create_join_request(incoming, options, invitation)
         host = production_host.install_host(incoming, options)
-        content = files.read_document(incoming.path / APPLICATION_FILE)
-        system.HostDisk(host.state, public=True).write(APPLICATION_FILE, content)
+        content = files.read_document(incoming.path / JOIN_REQUEST_FILE)
+        system.HostDisk(host.state, public=True).write(JOIN_REQUEST_FILE, content)
         _write_other_hosts(options.root, invitation.hosts)
         _print_report(_build_report(host, msgspec.json.decode(content, type=HostJoinRequest)), as_json=as_json)
-        production_host.remove_incoming_directory(incoming)
+        production_host.remove_staging_directory(incoming)
     production_host.start_services(options)
     return ExitStatus.DONE
 
@@ -310,18 +310,18 @@ def _build_report(host: ProvisionedHost, application: HostJoinRequest) -> JoinRe
         endpoint=host.endpoint,
         configuration=str(host.configuration),
         data=str(host.state),
-        application=str(host.state / APPLICATION_FILE),
+        application=str(host.state / JOIN_REQUEST_FILE),
         fingerprint=compute_module_fingerprint(member.identity, member.sealing, member.slot),
         host_fingerprint=compute_host_fingerprint(application.build_change()),
         next=host.next_commands,
     )
 
 
-def _create_application(directory: DataDirectory, options: HostOptions, invitation: Invitation) -> None:
+def _create_join_request(directory: DataDirectory, options: HostOptions, invitation: Invitation) -> None:
     """Create the data directory of a joining host, with its keys and its join request."""
     modules = main.run_first_start_only(
         production_host.build_first_start_plan(directory, options),
-        partial(first_start.start_blank_modules, domain=invitation.domain),
+        partial(first_start.start_modules_of_joining_host, domain=invitation.domain),
     )
     disk = system.HostDisk(directory.path / DOMAIN_DIRECTORY, public=True)
     for file, content in invitation.documents.items():
@@ -338,7 +338,7 @@ def _create_application(directory: DataDirectory, options: HostOptions, invitati
         service: first_start.load_or_create_operator_key(
             directory.path / service_names.locate_operator_key(service), service, randomness
         ).public.to_line(service)
-        for service in PERMISSIONS
+        for service in DOMAIN_PERMISSION_BY_SERVICE
         if service == service_names.LINK or SERVICES[service].is_enabled(options)
     }
     member, *further = [
@@ -353,18 +353,18 @@ def _create_application(directory: DataDirectory, options: HostOptions, invitati
     host = PeerHost(options.name, options.address, list(modules))
     application = HostJoinRequest(invitation.domain, host, member, operators, further)
     system.HostDisk(directory.path, public=True).write(
-        APPLICATION_FILE, msgspec.json.format(msgspec.json.encode(application))
+        JOIN_REQUEST_FILE, msgspec.json.format(msgspec.json.encode(application))
     )
     service_names.write_module_list(directory.path, tuple(modules))
-    directory.complete_first_start(
+    directory.complete_initialization(
         Installation(invitation.account_id, invitation.region, invitation.domain, options.database)
     )
 
 
-def _print_already_complete(installation: Installation, state: Path, *, as_json: bool) -> None:
+def _print_already_set_up(installation: Installation, state: Path, *, as_json: bool) -> None:
     """Report that the host is already set up, and print the fingerprint of its join request if that still exists."""
-    file = state / APPLICATION_FILE
-    fingerprint = compute_host_fingerprint(read_application(file)[1]) if file.exists() else ""
+    file = state / JOIN_REQUEST_FILE
+    fingerprint = compute_host_fingerprint(read_join_request(file)[1]) if file.exists() else ""
     if as_json:
         print_json({"domain": installation.domain, "data": str(state), "host_fingerprint": fingerprint})
     print_message(f"{state} is complete already; nothing was changed")
@@ -388,7 +388,7 @@ def _print_report(report: JoinReport, *, as_json: bool) -> None:
     )
     print_message(f"next: copy {report.application} to another host, and have a quorum approve it there:")
     print_message(
-        f"  {format_command('domain', 'request', 'add-host', APPLICATION_FILE, data=production.STATE_DIRECTORY)}"
+        f"  {format_command('domain', 'request', 'add-host', JOIN_REQUEST_FILE, data=production.STATE_DIRECTORY)}"
     )
     for line in report.next:
         print_message(f"next: {line}")

@@ -13,20 +13,20 @@ from keystead.host import service_names
 from keystead.host.config import pods, production, toml_io
 from keystead.host.data_directory import DOMAIN_DIRECTORY, INSTALLATION_FILE, Installation
 
-CONFIGURATION_MAP_NAME: Final = "keystead-configuration"
-DOMAIN_MAP_NAME: Final = "keystead-domain"
+SETTINGS_CONFIG_MAP_NAME: Final = "keystead-configuration"
+DOMAIN_CONFIG_MAP_NAME: Final = "keystead-domain"
 TLS_SECRET_NAME: Final = "keystead-tls"  # noqa: S105 - not a secret
 IDENTITY_TLS_SECRET_NAME: Final = "keystead-identity-tls"  # noqa: S105 - not a secret
 TLS_SERVER_SECRET_NAME: Final = "keystead-{service}-tls"  # noqa: S105 - not a secret
 ARCHIVER_SECRET_NAME: Final = "keystead-archiver"  # noqa: S105 - not a secret
-LINK_SUFFIX: Final = "-link"
+LINK_SERVICE_SECRET_SUFFIX: Final = "-link"  # noqa: S105 - not a secret
 _MAX_CONFIG_MAP_CHARACTERS: Final = 1_000_000
 """Kubernetes limits an object to 1 MiB."""
-_DOMAIN_SIZE_FILE: Final = "domain-size.json"
+_DOMAIN_DOCUMENT_COUNT_FILE: Final = "domain-size.json"
 """File with the number of domain documents and ConfigMaps, so that the chart and pods can check for missing ones."""
 _SEEDED_MARKER_FILE: Final = "filled"
 """Marks a pod's volume that has received its initial files. Backups of the pods contain it too."""
-SEED_FILES_COMPONENT: Final = "first-files"
+SEED_SECRET_COMPONENT_LABEL: Final = "first-files"  # noqa: S105 - not a secret
 """Component label of the Secrets that seed the pods' volumes. They can be deleted afterwards."""
 
 
@@ -70,19 +70,20 @@ def build_objects(
         ).read_text()
     documents = _read_files_as_base64(incoming / DOMAIN_DIRECTORY)
     domain_maps = _build_domain_config_maps(documents)
-    texts[_DOMAIN_SIZE_FILE] = json.dumps({"documents": len(documents), "config_maps": len(domain_maps)})
+    texts[_DOMAIN_DOCUMENT_COUNT_FILE] = json.dumps({"documents": len(documents), "config_maps": len(domain_maps)})
     items = [
-        _build_object("ConfigMap", CONFIGURATION_MAP_NAME, data=texts),
+        _build_object("ConfigMap", SETTINGS_CONFIG_MAP_NAME, data=texts),
         *domain_maps,
         *(
-            _build_seed_secret(host, _read_files_as_base64(incoming / pods.get_base_service(service)))
+            _build_seed_secret(host, _read_files_as_base64(incoming / pods.get_canonical_service_name(service)))
             if service in {*settings.modules, *pods.AUTHENTICATION_SERVICES}
             else _build_secret(host, _read_files_as_base64(incoming / service))
             for service, host in hosts.items()
         ),
         *(
             _build_secret(
-                f"{host}{LINK_SUFFIX}", _read_files_as_base64((incoming / service_names.locate_link_key(host)).parent)
+                f"{host}{LINK_SERVICE_SECRET_SUFFIX}",
+                _read_files_as_base64((incoming / service_names.locate_link_service_key(host)).parent),
             )
             for host in hosts.values()
         ),
@@ -96,7 +97,7 @@ def build_objects(
 
 
 def _has_link_key(incoming: Path, service: str) -> bool:
-    return (incoming / service_names.locate_link_key(pods.format_host_name(service))).exists()
+    return (incoming / service_names.locate_link_service_key(pods.format_host_name(service))).exists()
 
 
 def _build_domain_config_maps(files: Mapping[str, str]) -> list[dict[str, Any]]:
@@ -110,7 +111,7 @@ def _build_domain_config_maps(files: Mapping[str, str]) -> list[dict[str, Any]]:
             parts.append({})
             size = entry_size
         parts[-1][name] = content
-    names = [DOMAIN_MAP_NAME, *(f"{DOMAIN_MAP_NAME}-{number}" for number in range(2, len(parts) + 1))]
+    names = [DOMAIN_CONFIG_MAP_NAME, *(f"{DOMAIN_CONFIG_MAP_NAME}-{number}" for number in range(2, len(parts) + 1))]
     return [_build_object("ConfigMap", name, binaryData=part) for name, part in zip(names, parts, strict=True)]
 
 
@@ -120,8 +121,8 @@ def _build_seed_secret(host: str, files: Mapping[str, str]) -> dict[str, Any]:
     All pods of a workload mount it, so each file name is prefixed with the name of the host that it is for.
     """
     named = {f"{host}.{name}": content for name, content in files.items()}
-    secret = _build_secret(f"{host}-{SEED_FILES_COMPONENT}", named)
-    secret["metadata"]["labels"]["app.kubernetes.io/component"] = SEED_FILES_COMPONENT
+    secret = _build_secret(f"{host}-{SEED_SECRET_COMPONENT_LABEL}", named)
+    secret["metadata"]["labels"]["app.kubernetes.io/component"] = SEED_SECRET_COMPONENT_LABEL
     return secret
 
 

@@ -12,7 +12,7 @@ from keystead.host import endpoint, service_names
 from keystead.host.config import production, schema, toml_io
 from keystead.host.data_directory import INSTALLATION_FILE, RUN_DIRECTORY, DataDirectory, Installation
 from keystead.host.system import HostDisk
-from keystead.persistence.engine import is_url
+from keystead.persistence.engine import is_postgresql_url
 from keystead.primitives.randomness import SystemRandomness
 from keystead.services.authentication.credentials import CredentialStore
 
@@ -47,7 +47,7 @@ def _derive_installation(front_end: schema.CryptographyConfiguration, state: Pat
         account_id=_read_first_account_id(state),
         region=region.region,
         domain=region.domain,
-        repository=region.repository if is_url(region.repository) else None,
+        repository=region.repository if is_postgresql_url(region.repository) else None,
     )
 
 

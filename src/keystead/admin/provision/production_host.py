@@ -30,20 +30,20 @@ from keystead.host.config import pods, production, schema
 from keystead.host.config.service_table import TlsServerSettings, list_database_clients, select_tls_servers
 from keystead.host.data_directory import DataDirectory, Installation
 from keystead.host.plan import StartupPlan
-from keystead.host.service_permissions import PERMISSIONS
+from keystead.host.service_permissions import DOMAIN_PERMISSION_BY_SERVICE
 from keystead.host.system import HostDisk, fsync_directory
 from keystead.identifiers import DomainId
 from keystead.persistence import preflight, sqlite
 from keystead.persistence.engine import format_display_name
 
-_INSTALLED_INCOMING_DIRECTORY_NAME: Final = "incoming.finished"
+_FINISHED_STAGING_DIRECTORY_NAME: Final = "incoming.finished"
 """The temporary data directory ``incoming`` is renamed to this once all its files are installed."""
-_TARGET_DATABASE_FILE: Final = "database"
+_DATABASE_MOVE_TARGET_FILE: Final = "database"
 """File in the temporary data directory that records the database to which the repository is being moved."""
 STARTUP_TIMEOUT_SECONDS: Final = 120.0
 """How long to wait for keys to become usable after a start."""
 _NAME_PATTERN: Final = re.compile(r"[a-z0-9][a-z0-9._-]{0,47}")
-_RESERVED_NAMES: Final = {service_names.HUMAN_OPERATOR, *PERMISSIONS} - {service_names.LINK}
+_RESERVED_NAMES: Final = {service_names.FIRST_HUMAN_OPERATOR_NAME, *DOMAIN_PERMISSION_BY_SERVICE} - {service_names.LINK}
 """Operator names that a new domain already uses."""
 
 
@@ -64,8 +64,8 @@ def lock_host(options: HostOptions) -> Iterator[DataDirectory]:
     ):
         accounts.look_up_ids(directory.user, directory.group)
     with _lock_state_directory(options.state_directory) as state:
-        _delete_finished_directory(state / _INSTALLED_INCOMING_DIRECTORY_NAME)
-        incoming = DataDirectory(state / production.INCOMING_DIRECTORY)
+        _delete_finished_directory(state / _FINISHED_STAGING_DIRECTORY_NAME)
+        incoming = DataDirectory(state / production.INSTALL_STAGING_DIRECTORY)
         install_files.take_ownership(incoming.path)
         yield incoming
 
@@ -80,7 +80,7 @@ def find_complete_installation(incoming: DataDirectory, options: HostOptions) ->
     return complete
 
 
-def prepare_incoming_directory(incoming: DataDirectory, options: HostOptions) -> None:
+def prepare_staging_directory(incoming: DataDirectory, options: HostOptions) -> None:
     """Create the empty temporary data directory in which a host's files are generated before they are installed.
 
     Raises ForbiddenError if another installation's files exist.
@@ -155,7 +155,7 @@ def build_first_start_plan(
         regions=(region,),
         account_id=account,
         modules=options.modules,
-        devices=tuple(map(service_names.read_device, options.devices)),
+        devices=tuple(map(service_names.read_hsm_configuration, options.devices)),
         operators={name: str(file) for name, file in operators.items()},
         quorum=options.quorum,
         name=options.name,
@@ -166,9 +166,9 @@ def build_first_start_plan(
     )
 
 
-def remove_incoming_directory(incoming: DataDirectory) -> None:
+def remove_staging_directory(incoming: DataDirectory) -> None:
     """Remove the temporary data directory after all its files have been installed."""
-    finished = incoming.path.with_name(_INSTALLED_INCOMING_DIRECTORY_NAME)
+    finished = incoming.path.with_name(_FINISHED_STAGING_DIRECTORY_NAME)
     incoming.path.rename(finished)
     _delete_finished_directory(finished)
 
@@ -276,11 +276,11 @@ def _lock_state_directory(state: Path) -> Iterator[Path]:
     safe_paths.require_own_directory(state)
     safe_paths.resolve_private_directory(state)
     disk = HostDisk(state)
-    disk.hold()
+    disk.lock()
     try:
         yield state
     finally:
-        disk.release()
+        disk.unlock()
 
 
 def _require_no_other_installation(root: Path) -> None:
@@ -334,7 +334,7 @@ def _build_production_settings(
     installation: Installation, modules: tuple[str, ...], incoming: Path, options: HostOptions
 ) -> production.ProductionSettings:
     certificate, key = options.tls_cert, options.tls_key
-    devices = _prepare_devices(installation, modules, incoming, options)
+    devices = _prepare_hsm_devices(installation, modules, incoming, options)
     names = options.tls_names
     if names:
         certificate, key = production.CERTIFICATE_FILE, production.CERTIFICATE_KEY_FILE
@@ -344,7 +344,7 @@ def _build_production_settings(
         **options.to_settings_dict() | {"tls_cert": certificate, "tls_key": key},
         domain=installation.domain,
         region=installation.region,
-        modules={name: service_names.detect_root_slot(incoming / name) == "memory" for name in modules},
+        modules={name: service_names.detect_root_secret_storage(incoming / name) == "memory" for name in modules},
         devices=devices,
         database=installation.repository,
         has_database_credentials=options.has_database_credentials,
@@ -365,7 +365,7 @@ def choose_identity_certificate(options: HostOptions) -> production.IdentityServ
     return production.IdentityServiceSettings(up.choose_public_host_name(options.host, names), certificate, key)
 
 
-def _prepare_devices(
+def _prepare_hsm_devices(
     installation: Installation, modules: tuple[str, ...], incoming: Path, options: HostOptions
 ) -> dict[str, schema.HardwareSecurityModule]:
     """Return each module's hardware security module, and give each device service its PIN and the domain ID."""
@@ -380,10 +380,10 @@ def _prepare_devices(
             for directory in directories
             if (directory / service_names.HSM_CONFIG_FILE).exists()
         ):
-            devices[name] = service_names.read_device(file)
-            disk = HostDisk(incoming / service_names.format_device_name(name))
-            disk.write(production.DEVICE_PIN_FILE, files.read_document(Path(devices[name].pin_file)))
-            disk.write(production.DEVICE_DOMAIN_FILE, installation.domain.encode())
+            devices[name] = service_names.read_hsm_configuration(file)
+            disk = HostDisk(incoming / service_names.format_device_service_name(name))
+            disk.write(production.HSM_PIN_FILE, files.read_document(Path(devices[name].pin_file)))
+            disk.write(production.HSM_SERVICE_DOMAIN_ID_FILE, installation.domain.encode())
     if devices and not DEPLOYMENT_TARGETS[options.layout].allows_host_libraries:
         raise ForbiddenError(
             f"{', '.join(devices)} has a hardware security module, whose library is not in the container images",
@@ -415,7 +415,7 @@ def _switch_database(incoming: DataDirectory, installation: Installation, option
     except RepositoryUnavailable as error:
         raise OperatorError(f"cannot use the database: {error}", "check it, and run the command again") from None
     updated = msgspec.structs.replace(installation, repository=options.database)
-    incoming.replace_installation(updated)
+    incoming.replace_installation_record(updated)
     for path in incoming.path.glob(f"{data_directory.SQLITE_FILE}*"):
         path.unlink()
     return updated
@@ -432,12 +432,12 @@ def _was_repository_moved(
     if not is_reachable:
         return False
     disk, domain = HostDisk(incoming.path), DomainId(bytes.fromhex(installation.domain))
-    if disk.read(_TARGET_DATABASE_FILE) == database.encode():
+    if disk.read(_DATABASE_MOVE_TARGET_FILE) == database.encode():
         with suppress(ForbiddenError):
             asyncio.run(preflight.require_usable_database(url, domain))
             return True
     asyncio.run(preflight.require_usable_database(url, None))
-    disk.write(_TARGET_DATABASE_FILE, database.encode())
+    disk.write(_DATABASE_MOVE_TARGET_FILE, database.encode())
     return False
 
 

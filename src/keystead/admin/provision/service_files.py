@@ -25,7 +25,7 @@ from keystead.primitives.randomness import SystemRandomness
 def write_private_file(root: Path, service: str, name: str, content: bytes) -> None:
     """Write a file into a service's directory. The service may be running, and could plant symbolic links there."""
     directory, state = production.describe_state_directory(service), resolve_in_root(root, production.STATE_DIRECTORY)
-    owner = production.read_accounts(root).look_up_ids(directory.user, directory.group)
+    owner = production.read_unix_accounts(root).look_up_ids(directory.user, directory.group)
     with (
         TemporaryDirectory(dir=state, prefix=".") as staging,
         open_directories.open_or_create_directory(state / service) as target,

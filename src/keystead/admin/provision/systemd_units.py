@@ -22,11 +22,11 @@ _WHEEL_UNIT_DIRECTORY: Final = Path(keystead.__file__).with_name("units")
 _CHECKOUT_UNIT_DIRECTORY: Final = Path(keystead.__file__).parents[2] / "deploy" / "systemd"
 _DEFAULT_INSTALL_PREFIX: Final = "/opt/keystead/"
 """The installation prefix in the shipped units, which is replaced by the real one."""
-_SYSTEM_FILES: Final = {
+_SYSUSERS_AND_TMPFILES_PATHS: Final = {
     "keystead.sysusers.conf": Path("/etc/sysusers.d/keystead.conf"),
     "keystead.tmpfiles.conf": Path("/etc/tmpfiles.d/keystead.conf"),
 }
-_HIDDEN_DIRECTORIES: Final = tuple(map(Path, ("/home", "/root", "/run/user", "/tmp", "/var/tmp")))  # noqa: S108 - no file is made there
+_SANDBOX_HIDDEN_DIRECTORIES: Final = tuple(map(Path, ("/home", "/root", "/run/user", "/tmp", "/var/tmp")))  # noqa: S108 - no file is made there
 """Directories that units with ``ProtectHome`` and ``PrivateTmp`` cannot see."""
 _SYSTEMD_RUNTIME_DIRECTORY: Final = Path("/run/systemd/system")
 """Exists if the host was booted with systemd (sd_booted(3))."""
@@ -50,7 +50,7 @@ def are_units_installed() -> bool:
 def install_units() -> None:
     """Write this version's units, and create the users and directories that they need; raises OperatorError."""
     program = Path(sys.prefix)
-    if any(program.is_relative_to(directory) for directory in _HIDDEN_DIRECTORIES):
+    if any(program.is_relative_to(directory) for directory in _SANDBOX_HIDDEN_DIRECTORIES):
         raise ForbiddenError(
             f"systemd units cannot access a program in {program}",
             "install it with deploy/systemd/install, and run that one",
@@ -65,10 +65,10 @@ def create_users() -> None:
     if os.geteuid():
         raise OperatorError("only root can create users and install units", "run the command as root")
     source = _WHEEL_UNIT_DIRECTORY if _WHEEL_UNIT_DIRECTORY.is_dir() else _CHECKOUT_UNIT_DIRECTORY
-    for name, destination in _SYSTEM_FILES.items():
+    for name, destination in _SYSUSERS_AND_TMPFILES_PATHS.items():
         write_public_file(destination, (source / name).read_text())
-    run_command("systemd-sysusers", str(_SYSTEM_FILES["keystead.sysusers.conf"]))
-    run_command("systemd-tmpfiles", "--create", str(_SYSTEM_FILES["keystead.tmpfiles.conf"]))
+    run_command("systemd-sysusers", str(_SYSUSERS_AND_TMPFILES_PATHS["keystead.sysusers.conf"]))
+    run_command("systemd-tmpfiles", "--create", str(_SYSUSERS_AND_TMPFILES_PATHS["keystead.tmpfiles.conf"]))
 
 
 def write_public_file(path: Path, text: str) -> None:

@@ -16,7 +16,7 @@ from keystead.bootstrap.supervisor.watchdog import Watchdog
 from keystead.errors import ForbiddenError, FormatError, NotFoundError, OperatorError, UsageError
 from keystead.host import cores, endpoint, service_names, terminal, traces
 from keystead.host.config import request_quotas, schema
-from keystead.host.config.schema import AUTHORITY_PATTERN
+from keystead.host.config.schema import HOST_AND_PORT_PATTERN
 from keystead.host.config.service_table import HostSettings, TlsServerSettings, select_tls_servers
 from keystead.host.data_directory import (
     DEFAULT_ACCOUNT,
@@ -27,7 +27,7 @@ from keystead.host.data_directory import (
 )
 from keystead.host.listener import bind_listener, require_tls_unless_loopback
 from keystead.host.plan import IdentityEndpoint, StartupPlan, StoragePlan
-from keystead.persistence.engine import format_display_name, is_url
+from keystead.persistence.engine import format_display_name, is_postgresql_url
 
 SUPERVISE_COMMAND: Final = "supervise"
 _PORT_RELEASE_TIMEOUT_SECONDS: Final = 10.0
@@ -80,7 +80,7 @@ def run_all_services(options: UpOptions) -> int:
             identity = _bind_identity_port(options, listeners, timeout_seconds)
             options = _bind_tls_server_ports(options, listeners, timeout_seconds)
             plan = build_plan(directory, options, listener.fileno(), listener.getsockname()[1], storage, identity)
-            check_root_slots(plan)
+            check_root_secrets_exist(plan)
             servers = (storage, identity, *select_tls_servers(options).values())
             optional = [service.listener for service in servers if service is not None]
             inherited = (listener.fileno(), *(descriptor for descriptor in optional if descriptor is not None))
@@ -207,8 +207,8 @@ def build_plan(
         storage=storage,
         identity=identity,
         allows_domain_view=options.allows_domain_view,
-        modules=len(options.devices) or cores.count_modules(cores.resolve_setting(options.cores)),
-        devices=_read_devices(directory, options.devices),
+        modules=len(options.devices) or cores.compute_module_count(cores.resolve_core_count(options.cores)),
+        devices=_read_hsm_configurations(directory, options.devices),
     )
 
 
@@ -227,7 +227,9 @@ def choose_certificate_names(server: TlsServerSettings, host: str, front_end_nam
     return server.tls_names or tuple(dict.fromkeys((known_as, *(front_end_names or ("localhost", "127.0.0.1")))))
 
 
-def _read_devices(directory: DataDirectory, files: Sequence[Path]) -> tuple[schema.HardwareSecurityModule, ...]:
+def _read_hsm_configurations(
+    directory: DataDirectory, files: Sequence[Path]
+) -> tuple[schema.HardwareSecurityModule, ...]:
     """Return the hardware security modules for a first start; raises OperatorError if existing modules have none."""
     if len(files) == 1:
         raise UsageError(
@@ -235,17 +237,17 @@ def _read_devices(directory: DataDirectory, files: Sequence[Path]) -> tuple[sche
         )
     if files and directory.read_installation() is not None:
         modules = [directory.path / name for name in service_names.read_module_list(directory.path)]
-        if all(service_names.detect_root_slot(module) != "pkcs11" for module in modules):
+        if all(service_names.detect_root_secret_storage(module) != "pkcs11" for module in modules):
             raise ForbiddenError(
                 "this data directory was created without hardware security modules",
                 "omit --device, and add modules that have one: keystead module add --device",
             )
-    return tuple(map(service_names.read_device, files))
+    return tuple(map(service_names.read_hsm_configuration, files))
 
 
 def check_database_url(url: str) -> None:
     """Raise UsageError unless this is a PostgreSQL URL without a password."""
-    if not is_url(url):
+    if not is_postgresql_url(url):
         raise UsageError(
             f"{format_display_name(url)} is not the URL of a database", "write postgresql://USER@HOST/DATABASE"
         )
@@ -342,14 +344,14 @@ def check_identity_names(names: Sequence[str], *, has_service: bool) -> None:
     if names and not has_service:
         raise UsageError("--identity-name needs an identity service", "add --identity")
     for name in names:
-        if re.match(AUTHORITY_PATTERN, name) is None:
+        if re.match(HOST_AND_PORT_PATTERN, name) is None:
             raise UsageError(f"{name!r} is not HOST or HOST:PORT", "write it without https:// and a path")
 
 
 def check_issuer_hosts(hosts: Sequence[str]) -> None:
     """Raise UsageError for an issuer host that is not a valid host name."""
     for host in hosts:
-        if re.match(AUTHORITY_PATTERN, host) is None:
+        if re.match(HOST_AND_PORT_PATTERN, host) is None:
             raise UsageError(f"{host!r} is not a valid host name", "write it without https:// and a path")
 
 
@@ -367,7 +369,7 @@ def check_archives(archives: Sequence[str]) -> None:
             terminal.try_print_message(f"the audit trails stay on this disk until there is a directory {destination}")
 
 
-def check_root_slots(plan: StartupPlan) -> None:
+def check_root_secrets_exist(plan: StartupPlan) -> None:
     """Raise NotFoundError if no module of a region has the root secret that decrypts its state file.
 
     This happens after a restore, because root secrets that were only in memory are lost.
@@ -378,12 +380,12 @@ def check_root_slots(plan: StartupPlan) -> None:
             continue
         modules = [directory.path / name for name in service_names.read_module_list(directory.path)]
         if not any(
-            (module / service_names.HSM_CONFIG_FILE).exists() or [*module.glob(service_names.ROOT_SLOT_PATTERN)]
+            (module / service_names.HSM_CONFIG_FILE).exists() or [*module.glob(service_names.ROOT_SECRET_FILE_PATTERN)]
             for module in modules
         ):
             raise NotFoundError(
                 f"no module of {region.region} has its root secret, so its keys cannot be decrypted",
-                f"copy a module's {service_names.ROOT_SLOT_PATTERN} files beside its module.sealed in "
+                f"copy a module's {service_names.ROOT_SECRET_FILE_PATTERN} files beside its module.sealed in "
                 f"{directory.path}; "
                 "if they are lost, see docs/how-to/disaster-recovery.md",
             )

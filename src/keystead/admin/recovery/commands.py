@@ -145,7 +145,7 @@ def create_modules(data: Path, state: DomainState) -> list[Member]:
     Reuses the modules that an earlier run created. Otherwise creates as many as a first start does.
     """
     known = {holder.module for holder in state.holders}
-    names = sorted({slot.parent.name for slot in data.glob(f"module-*/{service_names.ROOT_SLOT_PATTERN}")})
+    names = sorted({slot.parent.name for slot in data.glob(f"module-*/{service_names.ROOT_SECRET_FILE_PATTERN}")})
     created = [_load_or_create_module(data / name) for name in names if (data / name / module_file.FILE_NAME).is_file()]
     new = [member for member in created if member.id not in known]
     new = new or [
@@ -153,7 +153,7 @@ def create_modules(data: Path, state: DomainState) -> list[Member]:
     ]
     for member in new:
         system.HostDisk(data / member.name).write(
-            service_names.locate_domain_pin(member.name).name, state.domain.hex().encode()
+            service_names.locate_pinned_domain_id_file(member.name).name, state.domain.hex().encode()
         )
     return new
 
@@ -161,11 +161,11 @@ def create_modules(data: Path, state: DomainState) -> list[Member]:
 def _load_or_create_module(directory: Path) -> Member:
     """Return the module in a directory as a member, creating the module if the directory does not exist."""
     disk, randomness = system.HostDisk(directory), SystemRandomness()
-    identity = store.open_state_store(root_slot.FileRootSlot(disk, randomness), disk, randomness).identity
+    identity = store.open_state_store(root_slot.FileRootSecretStorage(disk, randomness), disk, randomness).identity
     return Member.from_public_keys(directory.name, identity.signing.public, identity.sealing.public, identity.slot)
 
 
-def list_admitted_modules(data: Path, state: DomainState, approved: ApprovedRequest) -> list[str]:
+def list_modules_added_by_recovery(data: Path, state: DomainState, approved: ApprovedRequest) -> list[str]:
     """Return the names of the new modules that an approved recovery step adds to the domain.
 
     Raises OperatorError if the request is not a recovery step, or if the modules are not in the data directory.
@@ -198,22 +198,26 @@ def create_recovery_member(
     return ExitStatus.DONE
 
 
-def write_offer(medium: RecoveryMemberFiles, source: DomainDocumentLocation, output: Path, *, as_json: bool) -> int:
+def write_proposed_sealing_key(
+    medium: RecoveryMemberFiles, source: DomainDocumentLocation, output: Path, *, as_json: bool
+) -> int:
     """Write the public key that the recovery member proposes as its next sealing key to a file.
 
     A member receives domain keys with its sealing key. ``keystead domain request renew-holder`` reads the file.
     """
     with _open_recovery_member(medium, read_domain(source)) as member:
-        _write_response(output, member.create_offer(), ("renew-holder", f"file:{output}"), as_json=as_json)
+        _write_response(output, member.propose_sealing_key(), ("renew-holder", f"file:{output}"), as_json=as_json)
     return ExitStatus.DONE
 
 
-def write_attestation(
+def write_destruction_confirmation(
     medium: RecoveryMemberFiles, source: DomainDocumentLocation, output: Path, *, as_json: bool
 ) -> int:
     """Destroy the member's old private keys for receiving domain keys, and write its signed confirmation to a file."""
     with _open_recovery_member(medium, read_domain(source)) as member:
-        _write_response(output, member.attest_destruction(), ("record-destruction", f"file:{output}"), as_json=as_json)
+        _write_response(
+            output, member.confirm_sealing_key_destruction(), ("record-destruction", f"file:{output}"), as_json=as_json
+        )
     return ExitStatus.DONE
 
 
@@ -226,7 +230,7 @@ def begin_recovery(data: Path, name: str | None, options: RequestOptions) -> int
     domain = read_domain(source)
     former = {
         member.id
-        for before, _ in domain.successors()
+        for before, _ in domain.iter_verified_tokens()
         for member in before.members
         if member.role is MemberRole.RECOVERY
     }
@@ -240,7 +244,7 @@ def begin_recovery(data: Path, name: str | None, options: RequestOptions) -> int
 def finish_recovery(data: Path, approved: Path, medium: RecoveryMemberFiles, *, as_json: bool) -> int:
     """Install an approved recovery step on the recovery member. The last step lets the new modules join."""
     request, domain = files.read_approved_request(approved), read_domain(DomainDocumentLocation(data=data))
-    names = list_admitted_modules(data.resolve(), domain.state, request)
+    names = list_modules_added_by_recovery(data.resolve(), domain.state, request)
     documents = DomainDocuments(system.HostDisk(data.resolve() / data_directory.DOMAIN_DIRECTORY, public=True))
     with _lock_data_directory(data), _open_recovery_member(medium, domain) as member:
         if names:
@@ -287,7 +291,7 @@ def _lock_data_directory(data: Path) -> IO[bytes]:
 
     Raises ForbiddenError if Keystead is running, or if the directory belongs to another user.
     """
-    directory = data_directory.find_top_directory(data.resolve())
+    directory = data_directory.find_main_data_directory(data.resolve())
     safe_paths.require_own_directory(directory)
     return os.fdopen(data_directory.DataDirectory(directory).lock(), "rb")
 

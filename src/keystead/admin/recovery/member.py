@@ -11,7 +11,11 @@ from pathlib import Path
 from keystead.core.domain import change_request
 from keystead.core.domain.change_request import ApprovedRequest
 from keystead.core.domain.domain_token import BODY_CODEC, CODEC, hash_token
-from keystead.core.protocols.module_session.messages import DestructionResponse, OfferResponse, PublicIdentity
+from keystead.core.protocols.module_session.messages import (
+    ProposedSealingKeyResponse,
+    PublicIdentity,
+    SealingKeyDestructionResponse,
+)
 from keystead.errors import ForbiddenError, NotFoundError, OfferMissing, OperatorError, PromiseBroken, Refusal
 from keystead.host.system import HostClock, HostDisk
 from keystead.persistence.domain_directory import DomainDirectory, DomainDocuments
@@ -37,13 +41,13 @@ class RecoveryMember:
             public.ed25519, public.mldsa65, identity.sealing.public, identity.slot, identity.fingerprint
         )
 
-    def create_offer(self) -> OfferResponse:
+    def propose_sealing_key(self) -> ProposedSealingKeyResponse:
         """Return the member's next public key for receiving domain keys; raises Refusal if it is not in the domain."""
-        return OfferResponse(self._membership.offer(b""))
+        return ProposedSealingKeyResponse(self._membership.propose_sealing_key(b""))
 
-    def attest_destruction(self) -> DestructionResponse:
+    def confirm_sealing_key_destruction(self) -> SealingKeyDestructionResponse:
         """Return a signed statement that the old private keys are destroyed; raises Refusal if the member is active."""
-        return DestructionResponse(self._membership.attest_destruction())
+        return SealingKeyDestructionResponse(self._membership.attest_sealing_key_destruction())
 
     def install_request(self, approved: ApprovedRequest, documents: DomainDocuments) -> int:
         """Install an approved request on this member alone, publish the documents, and return the new version.
@@ -53,13 +57,13 @@ class RecoveryMember:
         """
         now, version = HostClock().now(), self._membership.installed_domain.state.version + 1
         token = documents.installing_token
-        if token is None or self._membership.promised_hash != hash_token(token):
-            token = self._membership.propose(change_request.APPROVED_CODEC.encode(approved), now)
-            documents.begin(token)
+        if token is None or self._membership.promised_token_hash != hash_token(token):
+            token = self._membership.build_next_token(change_request.APPROVED_REQUEST_CODEC.encode(approved), now)
+            documents.publish_pending_token(token)
         elif BODY_CODEC.decode(CODEC.decode(token).body).approved != approved:
             raise PromiseBroken("it has already promised to install a different request, which must be finished first")
-        promise = self._membership.promise(token, None, now)
-        documents.publish(version, token, {self._state_store.identity.id: promise})
+        promise = self._membership.promise_to_install(token, None, now)
+        documents.publish_installed_token(version, token, {self._state_store.identity.id: promise})
         self._membership.install_token(token, (promise,), b"", now)
         return version
 
@@ -67,9 +71,9 @@ class RecoveryMember:
         """Install all newer domain versions; raises OperatorError if they do not continue the member's history."""
         try:
             self._membership.adopt_genesis(domain.genesis)
-            for predecessor, successor in domain.successors():
+            for predecessor, successor in domain.iter_verified_tokens():
                 if successor.state.version > self._membership.installed_domain.state.version:
-                    promises = domain.promises(predecessor, successor)
+                    promises = domain.read_install_promises(predecessor, successor)
                     self._membership.install_token(successor.encoded, promises, b"", HostClock().now())
         except OfferMissing:
             raise ForbiddenError(
@@ -113,7 +117,9 @@ def select_passphrase(medium: Path, passphrases: Sequence[Secret]) -> Secret:
     for other in others:
         with suppress(OperatorError):
             for secret in (
-                root_slot.PassphraseRootSlot(HostDisk(medium), SystemRandomness(), other).load_secrets().values()
+                root_slot.PassphraseRootSecretStorage(HostDisk(medium), SystemRandomness(), other)
+                .load_secrets()
+                .values()
             ):
                 secret.wipe()
             return other
@@ -134,17 +140,17 @@ def open_member(medium: Path, domain: DomainDirectory, passphrase: Secret) -> It
 @contextmanager
 def _load_member(medium: Path, domain: DomainDirectory, passphrase: Secret) -> Iterator[RecoveryMember]:
     disk, randomness = HostDisk(medium), SystemRandomness()
-    disk.hold()
+    disk.lock()
     try:
         with passphrase:
             state_store = store.open_state_store(
-                root_slot.PassphraseRootSlot(disk, randomness, passphrase), disk, randomness
+                root_slot.PassphraseRootSecretStorage(disk, randomness, passphrase), disk, randomness
             )
             membership = Membership(state_store, lambda: domain.domain, randomness, lambda _: None)
-            membership.resume()
+            membership.install_stored_token()
             member = RecoveryMember(state_store, membership)
             member.catch_up(domain)
             yield member
             member.close()
     finally:
-        disk.release()
+        disk.unlock()

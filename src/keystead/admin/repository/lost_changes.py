@@ -143,7 +143,7 @@ async def _read_report(database: Database, *, as_json: bool) -> LossReport:
 
 async def _record_losses_from_journal_copy(database: Database, copy: Path) -> None:
     with sqlite.open_read_only(copy) as connection:
-        sqlite.require_own_schema(connection)
+        sqlite.require_unmodified_schema(connection)
     async with open_database_context(str(copy)) as evidence:
         await lost_changes.compare_with_journal_copy(database, SqlJournal(evidence), copy.name, any_epoch=True)
 

@@ -39,7 +39,7 @@ def move_repository(url: str, data: Path, *, as_json: bool) -> int:
         source = directory.path / SQLITE_FILE
         sqlite.upgrade(source)
         keys = asyncio.run(copying.move_to_postgresql(source, url))
-        directory.replace_installation(replace(installation, repository=url))
+        directory.replace_installation_record(replace(installation, repository=url))
     except RepositoryUnavailable as error:
         raise OperatorError(
             f"the keys were not moved: {error}", "check both databases, and repeat the command"

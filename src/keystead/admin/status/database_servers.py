@@ -46,12 +46,12 @@ def list_servers(agent: MonitoringReport | None) -> list[ServerReport]:
     def index_by_host(metric: metrics.Metric) -> dict[str, metrics.Sample]:
         return {sample.labels[0]: sample for sample in samples if sample.metric == metric.name}
 
-    versions = {host: sample.labels[1] for host, sample in index_by_host(metrics.DATABASE_PATRONI_SAFE_METRIC).items()}
+    versions = {host: sample.labels[1] for host, sample in index_by_host(metrics.PATRONI_VERSION_SAFE_METRIC).items()}
     free_bytes = {host: int(sample.value) for host, sample in index_by_host(metrics.DATABASE_DISK_FREE).items()}
     copies = {host: int(sample.value) for host, sample in index_by_host(metrics.OLD_DATA_DIRECTORIES_GAUGE).items()}
     return [
         ServerReport(host, sample.labels[1], versions.get(host), free_bytes.get(host), copies.get(host))
-        for host, sample in sorted(index_by_host(metrics.DATABASE_SERVER_METRIC).items())
+        for host, sample in sorted(index_by_host(metrics.DATABASE_SERVER_STATE_METRIC).items())
     ]
 
 

@@ -41,7 +41,7 @@ async def _find_version_problem(link: LinkConfiguration) -> str:
 async def _is_connected(monitoring: str) -> bool:
     """Return whether the link service is connected to at least one other host; raises PeerUnavailable."""
     report = await read_report(UnixNetwork(), monitoring)
-    return any(sample.value for sample in report.samples if sample.metric == metrics.HOST_CONNECTED.name)
+    return any(sample.value for sample in report.samples if sample.metric == metrics.HOST_CONNECTED_METRIC.name)
 
 
 async def _query_domain_version(address: str) -> int:

@@ -33,14 +33,14 @@ from keystead.host.endpoint import (
     PER_SERVICE_ISOLATION,
     Endpoint,
     fetch_component_health,
+    format_identity_service_enrollment_hint,
     format_principal_command,
     read_endpoint,
-    suggest_adding_identity_operator,
 )
 from keystead.host.system import HostClock
-from keystead.persistence.engine import format_display_name, is_url, open_database_context
+from keystead.persistence.engine import format_display_name, is_postgresql_url, open_database_context
 from keystead.persistence.key_reader import SqlKeyReader
-from keystead.persistence.rewrapping import list_metadata_domain_keys
+from keystead.persistence.rewrapping import list_domain_keys_used_by_metadata
 from keystead.persistence.rotations import read_last_backup
 from keystead.transport.clients.coordinator_client import fetch_format_levels, fetch_rotation_status, fetch_status
 from keystead.transport.monitoring import read_reports
@@ -144,11 +144,13 @@ async def _collect_status(data: Path) -> StatusReport:
         (keys, key_problems, backup), database_problems = await _read_key_status(data), []
     except RepositoryError as error:
         keys, key_problems, backup = None, [], None
-        is_unnoticed = is_url(repository) and components.get("repository") and components.get("primary", True)
+        is_unnoticed = (
+            is_postgresql_url(repository) and components.get("repository") and components.get("primary", True)
+        )
         database_problems = [next_steps.describe_database_problem(error)] if is_unnoticed else []
     disconnected_hosts = [host.name for host in hosts if not host.connected]
     running = _find_slow_processes(domain, hosts, endpoint.host or url.hostname or "", url.port or 0)
-    unit_problems, unwatched = await service_checks.check_units() if components or domain else ([], [])
+    unit_problems, unwatched = await service_checks.check_systemd_services() if components or domain else ([], [])
     continuous_backup = await _read_continuous_backup()
     return StatusReport(
         healthy=bool(components)
@@ -183,7 +185,7 @@ async def _collect_status(data: Path) -> StatusReport:
         ],
         identity=endpoint.identity,
         hosts=hosts,
-        database=format_display_name(repository) if is_url(repository) else "",
+        database=format_display_name(repository) if is_postgresql_url(repository) else "",
         backup=backup,
         database_servers=servers,
         continuous_backup=continuous_backup,
@@ -209,7 +211,9 @@ async def _query_rotation_status() -> RotationStatus | None:
 def _find_slow_processes(domain: DomainStatus | None, hosts: list[HostReport], host: str, port: int) -> set[str]:
     """Return the processes that accept connections but have not responded."""
     if domain is None:
-        return {next_steps.FRONT_END_OR_COORDINATOR_MARKER} if service_checks.is_keystead_running(host, port) else set()
+        return (
+            {next_steps.FRONT_END_OR_COORDINATOR_RUNNING} if service_checks.is_keystead_running(host, port) else set()
+        )
     silent = [module.name for module in domain.modules if not module.reachable]
     return service_checks.find_running_modules(silent, [other.name for other in hosts]) if silent else set()
 
@@ -220,7 +224,7 @@ async def _read_key_status(data: Path) -> tuple[int, list[Problem], BackupReport
     Raises RepositoryError.
     """
     async with open_database_context(data_directory.locate_repository(Path())) as database:
-        count, homes = await SqlKeyReader(database).count_keys(), await list_metadata_domain_keys(database)
+        count, homes = await SqlKeyReader(database).count_keys(), await list_domain_keys_used_by_metadata(database)
         taken, losses = await read_last_backup(database), await find_loss_problems(database, data)
     try:
         state = read_domain(DomainDocumentLocation(data=Path())).state
@@ -241,7 +245,7 @@ async def _query_other_hosts() -> list[HostReport]:
     return [
         HostReport(sample.labels[0], bool(sample.value))
         for sample in samples
-        if sample.metric == metrics.HOST_CONNECTED.name
+        if sample.metric == metrics.HOST_CONNECTED_METRIC.name
     ]
 
 
@@ -297,7 +301,7 @@ def _find_front_end_warnings(report: MonitoringReport, now: float) -> list[str]:
 
 
 def _find_kmip_service_warnings(report: MonitoringReport, now: float) -> list[str]:
-    is_failing = report.problem and not service_checks.has_units()  # with units, it is among the problems
+    is_failing = report.problem and not service_checks.is_systemd_host()  # with units, it is among the problems
     failures = [f"the KMIP service is not ready: {report.problem}"] if is_failing else []
     return [*failures, *kmip_status.find_service_warnings(report, now)]
 
@@ -353,7 +357,7 @@ def find_clock_warnings(front_end: MonitoringReport) -> list[str]:
 
 def find_certificate_warnings(front_end: MonitoringReport, now: float) -> list[str]:
     """Return a warning for each host whose TLS certificate expires within two weeks."""
-    names = {metrics.CERTIFICATE_EXPIRES.name: "this host", metrics.HOST_CERTIFICATE_EXPIRES.name: "{}"}
+    names = {metrics.CERTIFICATE_EXPIRY_METRIC.name: "this host", metrics.HOST_CERTIFICATE_EXPIRY_METRIC.name: "{}"}
     seconds_left = {
         names[sample.metric].format(*sample.labels): sample.value - now
         for sample in front_end.samples
@@ -373,7 +377,7 @@ def find_host_warnings(front_end: MonitoringReport) -> list[str]:
     idle = [
         sample.labels[0]
         for sample in front_end.samples
-        if sample.metric == metrics.HOST_READY.name and not sample.value
+        if sample.metric == metrics.HOST_READY_METRIC.name and not sample.value
     ]
     return [f"{host} serves no clients: keystead status there says why" for host in idle]
 
@@ -391,12 +395,12 @@ def find_identity_store_warnings(authentication: MonitoringReport) -> list[str]:
             "the database had older users and access keys than this host, which stored the newest again: was it "
             "restored? See docs/how-to/users-and-roles.md"
         )
-    if values.get(metrics.IDENTITY_STORE_LACKS_KEY.name):
+    if values.get(metrics.IDENTITY_STORE_KEY_MISSING_METRIC.name):
         warnings.append(
             "the database has newer users under a key that no host gives, so they cannot be changed. If a removed host "
             "may still write there, change that password. Then see docs/how-to/users-and-roles.md"
         )
-    if values.get(metrics.IDENTITY_STORE_SEALING_KEYS_METRIC.name) == 0:
+    if values.get(metrics.IDENTITY_KEYS_ROTATABLE_METRIC.name) == 0:
         warnings.append(
             "one key encrypts users, sessions and buckets, and never ends. Once no upgrade is unfinished, run "
             f"{format_principal_command('replace-keys', Path.cwd())}"
@@ -428,7 +432,7 @@ async def _find_identity_service_warnings(endpoint: Endpoint, data: Path) -> lis
         endpoint.host or url.hostname or "", url.port or 0, tls=url.scheme == "https"
     )
     if not components.get(DOMAIN_MEMBERSHIP_HEALTH_COMPONENT, True):
-        return [f"the domain does not list the identity service: {suggest_adding_identity_operator(data)}"]
+        return [f"the domain does not list the identity service: {format_identity_service_enrollment_hint(data)}"]
     failures = [] if components and all(components.values()) else ["the identity service does not work: read its log"]
     reports = await read_reports(
         UnixNetwork(), {service_names.IDENTITY: _find_monitoring_address(service_names.IDENTITY)}
@@ -441,7 +445,7 @@ def find_identity_name_warnings(identity: MonitoringReport | None, isolation: st
     if (
         identity is None
         or isolation != PER_SERVICE_ISOLATION
-        or metrics.IDENTITY_HOST_NAMES_GAUGE.sample(0) not in identity.samples
+        or metrics.ACCEPTED_HOST_NAME_COUNT_METRIC.sample(0) not in identity.samples
     ):
         return []
     risk = "the identity service accepts requests signed for any host, so a front end could forward them"

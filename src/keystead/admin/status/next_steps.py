@@ -33,7 +33,7 @@ _COMPONENT_PROBLEMS: Final[Mapping[str, tuple[str, str]]] = {
     ),
 }
 """The problem and next step for each failed component, by its name in the response to ``GET /readyz``."""
-FRONT_END_OR_COORDINATOR_MARKER: Final = "service"
+FRONT_END_OR_COORDINATOR_RUNNING: Final = "service"
 """An entry of the ``running`` set that means that the front end or the coordinator accepts connections."""
 _OVERLOAD_ADVICE: Final = "the host may be overloaded, so try again; if it stays so, "
 
@@ -62,7 +62,7 @@ def find_problems(
     do not respond, they are slow rather than stopped.
     """
     has_supervisor = isolation == SINGLE_USER_ISOLATION
-    if not components and domain is None and FRONT_END_OR_COORDINATOR_MARKER in running:
+    if not components and domain is None and FRONT_END_OR_COORDINATOR_RUNNING in running:
         log = _suggest_reading_log(service_names.CRYPTOGRAPHY, data, has_supervisor=has_supervisor)
         yield Problem("the service runs, but does not answer in time", _OVERLOAD_ADVICE + log)
         return

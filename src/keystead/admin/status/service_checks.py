@@ -23,17 +23,17 @@ _OPTIONAL_SERVICES: Final = [name for name, service in SERVICES.items() if servi
 _CONNECT_TIMEOUT_SECONDS: Final = 1.0
 
 
-def has_units() -> bool:
+def is_systemd_host() -> bool:
     """Return whether systemd runs the host whose data directory is the working directory."""
     return Path.cwd() == production.STATE_DIRECTORY and systemd_units.are_units_installed()
 
 
-async def check_units() -> tuple[list[Problem], list[str]]:
+async def check_systemd_services() -> tuple[list[Problem], list[str]]:
     """Return problems and warnings for the optional services, if systemd runs the host in the working directory.
 
     Containers are skipped, because they have configuration files for services that were never meant to run.
     """
-    if not has_units():
+    if not is_systemd_host():
         return [], []
     return await check_configured_services(production.CONFIGURATION_DIRECTORY)
 

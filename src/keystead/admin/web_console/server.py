@@ -20,11 +20,21 @@ ALLOWED_OPERATIONS: Final = frozenset(
     (
         *("DescribeKey", "GetKeyLastUsage", "GetKeyPolicy", "GetKeyRotationStatus", "GetPublicKey"),
         *("ListAliases", "ListGrants", "ListResourceTags"),
-        *(extension.CHECK_PERMISSIONS, extension.COUNT_EVENTS, extension.DESCRIBE_DOMAIN, extension.DESCRIBE_SHREDDING),
-        *(extension.DESCRIBE_SUSPENSION, extension.LIST_KEY_MATERIALS, extension.LOOKUP_EVENTS, extension.SEARCH_KEYS),
+        *(
+            extension.CHECK_PERMISSIONS_OPERATION,
+            extension.COUNT_EVENTS_OPERATION,
+            extension.DESCRIBE_DOMAIN_OPERATION,
+            extension.DESCRIBE_SHREDDING_OPERATION,
+        ),
+        *(
+            extension.DESCRIBE_SUSPENSION_OPERATION,
+            extension.LIST_KEY_MATERIALS_OPERATION,
+            extension.LOOKUP_EVENTS_OPERATION,
+            extension.SEARCH_KEYS_OPERATION,
+        ),
         *("CancelKeyDeletion", "CreateAlias", "CreateKey", "DeleteAlias", "DisableKey", "DisableKeyRotation"),
         *("EnableKey", "EnableKeyRotation", "RevokeGrant", "RotateKeyOnDemand", "ScheduleKeyDeletion"),
-        *("TagResource", "UntagResource", extension.SHRED_KEY, extension.SUSPEND_KEY),
+        *("TagResource", "UntagResource", extension.SHRED_KEY_OPERATION, extension.SUSPEND_KEY_OPERATION),
     )
 )
 """The operations that the page may call.

@@ -14,7 +14,7 @@ from keystead.host.optional_packages import format_install_command
 from keystead.host.system import HostClock, HostDisk
 from keystead.identifiers import DomainId
 from keystead.persistence.database import Database
-from keystead.persistence.engine import is_url
+from keystead.persistence.engine import is_postgresql_url
 from keystead.primitives.randomness import SystemRandomness
 from keystead.services.coordinator.continuous_backup.host_files import HostFiles
 from keystead.services.coordinator.continuous_backup.service import ContinuousBackup
@@ -51,7 +51,11 @@ def build_continuous_backup(
     async def build_shipper(settings: BackupSettings) -> JournalShipper:
         # In a thread, because importing boto3 takes long.
         store = await run_in_thread(open_segment_store, settings.target, settings.s3, settings.stream_key)
-        registers = database if is_url(configuration.repository) else Path(settings.register_copies or directory.parent)
+        registers = (
+            database
+            if is_postgresql_url(configuration.repository)
+            else Path(settings.register_copies or directory.parent)
+        )
         domain = DomainId(bytes.fromhex(configuration.domain))
         files = HostFiles(directory.parent, Path(configuration.domain_directory), domain, registers, HostDisk)
         return JournalShipper(settings, store, files, context)

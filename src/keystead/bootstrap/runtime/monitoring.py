@@ -14,7 +14,7 @@ from keystead.core.protocols.monitoring import MonitoringReport
 from keystead.transport.monitoring import ReadReport, ReportSender, read_reports
 from keystead.transport.unix import UnixNetwork, list_worker_addresses, make_worker_address
 
-_PROC_SELF: Final = Path("/proc/self")
+_PROC_SELF_DIRECTORY: Final = Path("/proc/self")
 
 
 @asynccontextmanager
@@ -73,5 +73,7 @@ def _read_process_samples(started: float) -> Iterator[Sample]:
     yield metrics.PROCESS_START_TIME.sample(started)
     yield metrics.CPU_SECONDS.sample(time.process_time())
     with suppress(OSError):  # no proc file system
-        yield metrics.RESIDENT_MEMORY_BYTES.sample(int((_PROC_SELF / "statm").read_text().split()[1]) * PAGESIZE)
-        yield metrics.OPEN_FILE_DESCRIPTORS.sample(sum(1 for _ in (_PROC_SELF / "fd").iterdir()))
+        yield metrics.RESIDENT_MEMORY_BYTES.sample(
+            int((_PROC_SELF_DIRECTORY / "statm").read_text().split()[1]) * PAGESIZE
+        )
+        yield metrics.OPEN_FILE_DESCRIPTORS.sample(sum(1 for _ in (_PROC_SELF_DIRECTORY / "fd").iterdir()))

@@ -21,7 +21,7 @@ SHUTDOWN_GRACE_SECONDS: Final = 12.0
 STARTUP_FAILURE_EXIT_STATUS: Final = 1
 _STOP_SIGNALS: Final = frozenset({signal.SIGTERM, signal.SIGINT})
 _HANDLED_SIGNALS: Final = _STOP_SIGNALS | {signal.SIGCHLD}
-_IDLE_WAIT_SECONDS: Final = 3600.0
+_MAX_SIGNAL_WAIT_SECONDS: Final = 3600.0
 
 
 def start_workers(count: int, service: str, *addresses: str | None) -> int:
@@ -69,7 +69,9 @@ class _WorkerSupervisor:
                 del self._start_times[number]
                 if self._fork_worker(number):
                     return number
-            timeout = min(self._start_times.values(), default=_IDLE_WAIT_SECONDS + time.monotonic()) - time.monotonic()
+            timeout = (
+                min(self._start_times.values(), default=_MAX_SIGNAL_WAIT_SECONDS + time.monotonic()) - time.monotonic()
+            )
             received = signal.sigtimedwait(_HANDLED_SIGNALS, max(0.0, timeout))
             if received is not None and received.si_signo in _STOP_SIGNALS:
                 self._stop_workers()

@@ -79,7 +79,9 @@ class ServiceLog:
         """Log the ID of a request that failed with an internal error, and the exception's class name."""
         self.error("request_failed", request=request, kind=kind)
 
-    def create_reporter(self, event: str, level: Literal["warning", "error"] = "error") -> Callable[[str], None]:
+    def create_throttled_logger(
+        self, event: str, level: Literal["warning", "error"] = "error"
+    ) -> Callable[[str], None]:
         """Return a callback that logs this event with a reason, throttled like ``log_throttled``."""
         return lambda reason: self.log_throttled(level, event, reason=reason)
 

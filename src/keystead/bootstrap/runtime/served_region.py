@@ -145,7 +145,7 @@ def build_served_region(
     )
 
 
-async def require_repository(repository: str) -> None:
+async def require_readable_repository(repository: str) -> None:
     """Raise OperatorError unless the key repository's database can be read and has a supported schema."""
     await wait_for_server_list(repository)
     try:

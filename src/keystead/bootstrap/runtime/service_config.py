@@ -138,7 +138,7 @@ async def watch_certificate(
     await poll_and_report(CONFIGURATION_POLL_INTERVAL_SECONDS, reload, report)
 
 
-def make_address_updater(
+def create_module_address_updater(
     pools: Mapping[Region, ModuleAddressReceiver],
 ) -> Callable[[RegionalConfiguration], None]:
     """Return a function that updates the module addresses of each region; regions added later need a restart."""

@@ -20,8 +20,8 @@ from keystead.identifiers import DomainId, Region
 from keystead.persistence.domain_directory import DomainDirectory
 from keystead.primitives.openssh import OperatorPublicKey
 
-PARTNER_POLL_INTERVAL_SECONDS: Final = 0.25
-_PARTNER_DOMAIN_ERROR_ADVICE: Final = "correct the configuration, or copy the domain directory of the installation here"
+PARTNER_DOMAIN_POLL_INTERVAL_SECONDS: Final = 0.25
+_DOMAIN_LOAD_ERROR_HINT: Final = "correct the configuration, or copy the domain directory of the installation here"
 
 
 def load_trusted_key(file: Path, field: str) -> OperatorPublicKey:
@@ -40,15 +40,15 @@ def load_pinned_domain(directory: str, domain: str) -> DomainDirectory:
     try:
         return DomainDirectory(system.HostDisk(Path(directory)), DomainId(bytes.fromhex(domain)))
     except ValueError:
-        raise OperatorError(f"{domain!r} is not a domain id", _PARTNER_DOMAIN_ERROR_ADVICE) from None
+        raise OperatorError(f"{domain!r} is not a domain id", _DOMAIN_LOAD_ERROR_HINT) from None
     except OSError as error:
         raise OperatorError(
-            f"cannot read the domain directory {directory}: {error.strerror}", _PARTNER_DOMAIN_ERROR_ADVICE
+            f"cannot read the domain directory {directory}: {error.strerror}", _DOMAIN_LOAD_ERROR_HINT
         ) from None
     except Refusal as error:
         raise OperatorError(
             f"{directory} does not contain a valid chain of tokens for the domain: {error}",
-            _PARTNER_DOMAIN_ERROR_ADVICE,
+            _DOMAIN_LOAD_ERROR_HINT,
         ) from None
 
 
@@ -61,11 +61,11 @@ class PartnerDomains:
         self._domains: dict[tuple[str, str], DomainDirectory] = {}
         self._states: Mapping[Region, DomainState] | None = None
 
-    def state(self, region: Region) -> DomainState | None:
+    def get_domain_state(self, region: Region) -> DomainState | None:
         """Return the state of a region's domain; None if none is configured or the file is not loaded yet."""
         return None if self._states is None else self._states.get(region)
 
-    def excludes(self, region: Region) -> bool:
+    def is_region_untrusted(self, region: Region) -> bool:
         """Return whether the region is known to be untrusted: the list of trusted regions is loaded and lacks it."""
         return self._states is not None and region not in self._states
 
@@ -97,4 +97,4 @@ async def watch_partner_domains(partners: PartnerDomains, report: Callable[[str]
         return ""
 
     with executor:
-        await poll_and_report(PARTNER_POLL_INTERVAL_SECONDS, reload, report)
+        await poll_and_report(PARTNER_DOMAIN_POLL_INTERVAL_SECONDS, reload, report)

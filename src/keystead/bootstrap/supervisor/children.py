@@ -25,7 +25,7 @@ from keystead.host.terminal import read_startup_error
 
 INITIAL_RESTART_DELAY_SECONDS: Final = 0.01
 MAX_RESTART_DELAY_SECONDS: Final = 5.0
-MAX_STARTUP_ERROR_DELAY_SECONDS: Final = 60.0
+MAX_FAILED_START_RETRY_DELAY_SECONDS: Final = 60.0
 """Maximum delay between restarts of a service that cannot start until an operator acts."""
 STABLE_UPTIME_SECONDS: Final = 5.0
 """After this uptime a process counts as stable, and its restart delay is reset."""
@@ -85,7 +85,7 @@ class Supervisor:
         child = _Child(service)
         self._children.append((child, asyncio.create_task(self._keep_running(child))))
 
-    def list_not_listening(self) -> list[str]:
+    def list_processes_not_listening(self) -> list[str]:
         """Return the names of the processes that do not accept connections yet."""
         return [child.spec.name for child, _ in self._children if not _is_listening(child.spec)]
 
@@ -123,7 +123,7 @@ class Supervisor:
                     event = f"cannot start and is tried again: {refusal}"
                     is_new = repeats.admit_event(event, started) is not None
                     if not refusal.is_transient:
-                        max_delay = MAX_STARTUP_ERROR_DELAY_SECONDS
+                        max_delay = MAX_FAILED_START_RETRY_DELAY_SECONDS
                         self._handle_startup_error(child, refusal)
             uptime = loop.time() - started
             if is_new and (not self.startup_error.done() or self.startup_error.cancelled()):

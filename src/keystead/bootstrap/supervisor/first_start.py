@@ -13,11 +13,16 @@ import msgspec
 from keystead.core.domain import change_request, genesis
 from keystead.core.domain.change_request import AddDomainKey, ApprovedRequest, ChangeRequest
 from keystead.core.domain.genesis import Genesis, MemberSignature
-from keystead.core.domain.quorum import ROUTINE_REQUEST_KINDS, OperatorThreshold, QuorumRules, RoutineRequestRule
+from keystead.core.domain.quorum import (
+    KEY_ROTATION_REQUEST_KINDS,
+    KeyRotationQuorumRule,
+    OperatorThreshold,
+    QuorumRules,
+)
 from keystead.core.domain.state import Member, Operator, Permission
 from keystead.core.format_level import MAX_SUPPORTED_FORMAT_LEVEL
 from keystead.core.ports import Clock, Network, Randomness
-from keystead.core.protocols.coordination import InstallTokenRequest, sign_submission
+from keystead.core.protocols.coordination import InstallTokenRequest, sign_install_token_request
 from keystead.core.protocols.module_session import messages
 from keystead.errors import ForbiddenError, FormatError, OperatorError, PeerUnavailable, Refusal, RepositoryUnavailable
 from keystead.host import endpoint, service_names, system
@@ -25,7 +30,7 @@ from keystead.host.config import supervised
 from keystead.host.config.service_table import SERVICES
 from keystead.host.data_directory import DOMAIN_DIRECTORY, DataDirectory, Installation, RegionDirectory
 from keystead.host.plan import ProcessSpec, StartupPlan
-from keystead.host.service_permissions import PERMISSIONS
+from keystead.host.service_permissions import DOMAIN_PERMISSION_BY_SERVICE
 from keystead.identifiers import AccountId, DomainId
 from keystead.persistence.domain_directory import GENESIS_FILE, publish_genesis
 from keystead.persistence.domain_tokens import is_database_unused
@@ -36,22 +41,22 @@ from keystead.services.authentication.credentials import CredentialStore
 from keystead.transport.clients.coordinator_client import install_domain_token
 from keystead.transport.modules.module_client import ModuleClient, keep_connected
 
-FIRST_KEY_REQUEST_LIFETIME_MS: Final = 3_600_000
+FIRST_DOMAIN_KEY_REQUEST_LIFETIME_MS: Final = 3_600_000
 _INSTALL_RETRY_INTERVAL_SECONDS: Final = 0.05
 _HUMAN_OPERATOR_PERMISSIONS: Final = frozenset({Permission.GOVERN})
-_FOUNDER_PERMISSIONS: Final = {
-    **{service: frozenset({permission}) for service, permission in PERMISSIONS.items()},
+_INITIAL_PERMISSIONS_BY_SERVICE: Final = {
+    **{service: frozenset({permission}) for service, permission in DOMAIN_PERMISSION_BY_SERVICE.items()},
     # The first coordinator also rotates domain keys by itself, as far as the rules allow that.
     service_names.COORDINATOR: frozenset({Permission.GOVERN, Permission.CARRY}),
 }
 _SERVICES_SHARED_BY_REGIONS: Final = frozenset({service_names.AUTHENTICATION, service_names.CRYPTOGRAPHY})
-_DOMAIN_VIEW_POLICY: Final = (
+_ALLOW_DESCRIBE_DOMAIN_POLICY: Final = (
     '{"Version":"2012-10-17","Statement":{"Effect":"Allow","Action":["*","keystead:DescribeDomain"],"Resource":"*"}}'
 )
 """A service control policy that restricts nothing. DescribeDomain is allowed only if a policy names it (ADR 0066)."""
 
 
-class FoundingOperator(msgspec.Struct, frozen=True):
+class InitialOperator(msgspec.Struct, frozen=True):
     """An operator listed in the domain's first state (the genesis), with its private key."""
 
     name: str
@@ -65,7 +70,7 @@ class FoundingOperator(msgspec.Struct, frozen=True):
 
 async def create_domain(
     modules: Mapping[str, ModuleClient],
-    founders: tuple[FoundingOperator, ...],
+    founders: tuple[InitialOperator, ...],
     pin: Callable[[DomainId], None],
     clock: Clock,
     randomness: Randomness,
@@ -77,7 +82,9 @@ async def create_domain(
     the domain ID into their configuration before they sign. ``quorum`` is the number of people who must sign a change;
     by default all of them.
     """
-    members = [_build_member(name, await client.control(messages.Identify())) for name, client in modules.items()]
+    members = [
+        _build_domain_member(name, await client.control(messages.Identify())) for name, client in modules.items()
+    ]
     body = genesis.encode_body(
         nonce=randomness.token(32),
         created=clock.now(),
@@ -86,7 +93,7 @@ async def create_domain(
         rules=_build_quorum_rules(founders, quorum),
     )
     pin(genesis.compute_domain_id(body))
-    signed = Genesis(body, _sign_as_founders(body, founders), ())
+    signed = Genesis(body, _sign_genesis_as_initial_operators(body, founders), ())
     signatures = [
         MemberSignature(
             member.id, _extract_signature(await client.control(messages.SignGenesis(genesis.CODEC.encode(signed))))
@@ -105,7 +112,7 @@ async def create_domain(
 async def propose_first_domain_key(
     module: ModuleClient,
     encoded_genesis: bytes,
-    founders: tuple[FoundingOperator, ...],
+    founders: tuple[InitialOperator, ...],
     clock: Clock,
     randomness: Randomness,
 ) -> bytes:
@@ -116,7 +123,7 @@ async def propose_first_domain_key(
             state.domain,
             state.domain,
             AddDomainKey(),
-            clock.now() + FIRST_KEY_REQUEST_LIFETIME_MS,
+            clock.now() + FIRST_DOMAIN_KEY_REQUEST_LIFETIME_MS,
             randomness.token(16),
         )
     )
@@ -128,17 +135,17 @@ async def propose_first_domain_key(
             if Permission.GOVERN in founder.permissions
         ),
     )
-    response = await module.control(messages.Propose(change_request.APPROVED_CODEC.encode(approved)))
-    if not isinstance(response, messages.TokenResponse):
+    response = await module.control(messages.Propose(change_request.APPROVED_REQUEST_CODEC.encode(approved)))
+    if not isinstance(response, messages.DomainTokenResponse):
         raise FormatError("unexpected response from the module: expected a domain token")
     return response.token
 
 
-def _build_quorum_rules(founders: tuple[FoundingOperator, ...], quorum: int | None) -> QuorumRules:
+def _build_quorum_rules(founders: tuple[InitialOperator, ...], quorum: int | None) -> QuorumRules:
     """Return the initial quorum rules.
 
-    By default a change needs a quorum of human operators. Routine changes (``ROUTINE_REQUEST_KINDS``) need only one
-    operator with the permission to approve changes, which may be the coordinator.
+    By default a change needs a quorum of human operators. Routine changes (``KEY_ROTATION_REQUEST_KINDS``) need only
+    one operator with the permission to approve changes, which may be the coordinator.
     """
     governors = {founder.to_operator().id: founder for founder in founders if Permission.GOVERN in founder.permissions}
     people = tuple(
@@ -148,13 +155,13 @@ def _build_quorum_rules(founders: tuple[FoundingOperator, ...], quorum: int | No
     has_service_governors = len(governors) > len(people)
     return QuorumRules(
         OperatorThreshold(quorum or len(people), people),
-        tuple(RoutineRequestRule(kind, everyone) for kind in sorted(ROUTINE_REQUEST_KINDS))
+        tuple(KeyRotationQuorumRule(kind, everyone) for kind in sorted(KEY_ROTATION_REQUEST_KINDS))
         if has_service_governors
         else (),
     )
 
 
-def _build_member(name: str, response: messages.Response) -> Member:
+def _build_domain_member(name: str, response: messages.Response) -> Member:
     if not isinstance(response, messages.PublicIdentity):
         raise FormatError("unexpected response from the module: expected its identity")
     return Member.from_public_keys(
@@ -168,8 +175,8 @@ def _extract_signature(response: messages.Response) -> bytes:
     return response.signature
 
 
-def _sign_as_founders(
-    body: bytes, founders: tuple[FoundingOperator, ...]
+def _sign_genesis_as_initial_operators(
+    body: bytes, founders: tuple[InitialOperator, ...]
 ) -> tuple[change_request.OperatorSignature, ...]:
     signatures = [genesis.sign_as_operator(body, founder.to_operator().id, founder.key) for founder in founders]
     return tuple(sorted(signatures, key=lambda signature: signature.operator))
@@ -229,27 +236,27 @@ async def run_first_start(
         ),  # it serves all regions, like users and roles
     }
     people = plan.operators or {
-        service_names.HUMAN_OPERATOR: str(
-            location.directory / service_names.locate_operator_key(service_names.HUMAN_OPERATOR)
+        service_names.FIRST_HUMAN_OPERATOR_NAME: str(
+            location.directory / service_names.locate_operator_key(service_names.FIRST_HUMAN_OPERATOR_NAME)
         )
     }
     founders = (
         *(
-            FoundingOperator(
+            InitialOperator(
                 name, load_or_create_operator_key(Path(file), name, randomness), _HUMAN_OPERATOR_PERMISSIONS
             )
             for name, file in people.items()
         ),
         *(
-            _load_founding_service_operator(name, plan, location, randomness)
-            for name in _FOUNDER_PERMISSIONS
+            _load_initial_service_operator(name, plan, location, randomness)
+            for name in _INITIAL_PERMISSIONS_BY_SERVICE
             if not absent.get(name)
         ),
         *(
-            FoundingOperator(
+            InitialOperator(
                 host,
-                load_or_create_operator_key(service_names.locate_link_key(host), host, randomness),
-                _FOUNDER_PERMISSIONS[service_names.LINK],
+                load_or_create_operator_key(service_names.locate_link_service_key(host), host, randomness),
+                _INITIAL_PERMISSIONS_BY_SERVICE[service_names.LINK],
             )
             for host in plan.hosts
         ),
@@ -275,7 +282,7 @@ async def run_first_start(
         supervisor.add(supervised.prepare_coordinator(served))
         token = await propose_first_domain_key(next(iter(clients.values())), genesis, founders, clock, randomness)
         person = founders[0]
-        request = sign_submission(token, person.to_operator().id, person.key)
+        request = sign_install_token_request(token, person.to_operator().id, person.key)
         await install_first_token(
             network, service_names.format_regional_address(location, service_names.COORDINATOR), request
         )
@@ -292,11 +299,11 @@ async def run_first_start(
         repository=served.repository,
         format_level=MAX_SUPPORTED_FORMAT_LEVEL,
     )
-    directory.complete_first_start(installation)
+    directory.complete_initialization(installation)
     return installation
 
 
-async def start_blank_modules(
+async def start_modules_of_joining_host(
     plan: StartupPlan,
     location: RegionDirectory,
     supervisor: ProcessSupervisor,
@@ -326,7 +333,7 @@ def _start_modules(
     names: Sequence[str], plan: StartupPlan, location: RegionDirectory, supervisor: ProcessSupervisor
 ) -> None:
     for name, device in zip(names, plan.devices, strict=False):
-        service_names.write_device_file(location.directory / name, device)
+        service_names.write_hsm_configuration(location.directory / name, device)
     for name in names:
         for spec in supervised.prepare_module(name, plan, location):
             supervisor.add(spec)
@@ -334,13 +341,13 @@ def _start_modules(
 
 def _pin_domain(location: RegionDirectory, module: str, domain: str) -> None:
     """Record the domain ID for a module, which then never joins any other domain."""
-    file = location.directory / service_names.locate_domain_pin(module)
+    file = location.directory / service_names.locate_pinned_domain_id_file(module)
     system.HostDisk(file.parent).write(file.name, domain.encode())
 
 
-def _load_founding_service_operator(
+def _load_initial_service_operator(
     name: str, plan: StartupPlan, location: RegionDirectory, randomness: Randomness
-) -> FoundingOperator:
+) -> InitialOperator:
     """Load a service's operator key. A service that all regions share uses the first region's key."""
     path = (
         service_names.locate_operator_key(name)
@@ -349,8 +356,8 @@ def _load_founding_service_operator(
     )
     # The link service's operator is named after its host, because other hosts look it up by that name.
     operator_name = plan.name if name == service_names.LINK else name
-    return FoundingOperator(
-        operator_name, load_or_create_operator_key(path, name, randomness), _FOUNDER_PERMISSIONS[name]
+    return InitialOperator(
+        operator_name, load_or_create_operator_key(path, name, randomness), _INITIAL_PERMISSIONS_BY_SERVICE[name]
     )
 
 
@@ -372,7 +379,7 @@ def _ensure_root_credentials(
     if not location.is_first:
         return endpoint.read_credentials(Path(plan.data))
     credentials = CredentialStore(system.HostDisk(Path(service_names.AUTHENTICATION)), randomness)
-    policies = (_DOMAIN_VIEW_POLICY,) if plan.allows_domain_view else ()
+    policies = (_ALLOW_DESCRIBE_DOMAIN_POLICY,) if plan.allows_domain_view else ()
     return endpoint.RootCredentials(*credentials.create_root(AccountId(plan.account_id), policies))
 
 

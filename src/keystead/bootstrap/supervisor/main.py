@@ -50,7 +50,7 @@ def supervise(argument: str, watchdog: int, *, is_restart: bool) -> int:
     before.
     """
     try:
-        _run_plan(
+        _run_startup_plan(
             argument, partial(os.write, watchdog, READY_STATUS_BYTE), None if is_restart else STARTUP_TIMEOUT_SECONDS
         )
     except OperatorError as error:
@@ -66,7 +66,7 @@ def supervise(argument: str, watchdog: int, *, is_restart: bool) -> int:
     return EXIT_STATUSES[type(problem)]
 
 
-def _run_plan(argument: str, ready: Callable[[], object], timeout_seconds: float | None) -> None:
+def _run_startup_plan(argument: str, ready: Callable[[], object], timeout_seconds: float | None) -> None:
     harden_process(strict=False)
     plan = StartupPlan.from_argument(argument)
     os.chdir(plan.data)
@@ -84,7 +84,7 @@ def _prepare_region(plan: StartupPlan, location: RegionDirectory) -> None:
             from keystead.bootstrap.supervisor.first_start import prepare_database  # noqa: PLC0415  # as below
 
             asyncio.run(prepare_database(url, location))
-        directory.begin_first_start()
+        directory.begin_initialization()
     for subdirectory in (RUN_DIRECTORY, LOG_DIRECTORY):
         (location.directory / subdirectory).mkdir(exist_ok=True)
     trusted = {name: service.is_enabled(plan) for name, service in SERVICES.items() if service.publishes_key}
@@ -193,7 +193,9 @@ async def _apply_module_list_change(
         await asyncio.sleep(DISCONNECT_GRACE_SECONDS)
         for name in sorted(gone):
             await supervisor.remove(supervised.format_process_name(name, location))
-            await supervisor.remove(supervised.format_process_name(service_names.format_device_name(name), location))
+            await supervisor.remove(
+                supervised.format_process_name(service_names.format_device_service_name(name), location)
+            )
 
 
 async def _await_startup(
@@ -214,7 +216,7 @@ async def _await_startup(
         if not done:
             raise OperatorError(
                 f"Keystead did not start within {STARTUP_TIMEOUT_SECONDS:.0f} seconds: "
-                f"still waiting for {_describe_pending(supervisor)}",
+                f"still waiting for {_describe_what_startup_awaits(supervisor)}",
                 f"read the logs in {Path(plan.data) / LOG_DIRECTORY}",
             )
         if starting not in done:
@@ -236,14 +238,14 @@ async def _print_progress(supervisor: Supervisor) -> None:
     reported = ""
     while True:
         await asyncio.sleep(PROGRESS_INTERVAL_SECONDS)
-        missing = _describe_pending(supervisor)
+        missing = _describe_what_startup_awaits(supervisor)
         if missing != reported:
             try_print_message(f"waiting for {missing}")
         reported = missing
 
 
-def _describe_pending(supervisor: Supervisor) -> str:
-    not_listening = supervisor.list_not_listening()
+def _describe_what_startup_awaits(supervisor: Supervisor) -> str:
+    not_listening = supervisor.list_processes_not_listening()
     return f"{', '.join(not_listening)} to start" if not_listening else "keys to be usable"
 
 
@@ -264,7 +266,8 @@ async def _start_all_services(plan: StartupPlan, supervisor: Supervisor) -> tupl
         plan.host, plan.identity.port, tls=plan.tls_cert is not None
     ):
         try_print_message(
-            "the domain does not list the identity service", endpoint.suggest_adding_identity_operator(Path(plan.data))
+            "the domain does not list the identity service",
+            endpoint.format_identity_service_enrollment_hint(Path(plan.data)),
         )
     for name in select_tls_servers(plan):
         from keystead.bootstrap.supervisor.tls_servers import wait_for_tls_server  # noqa: PLC0415  # see _add_services

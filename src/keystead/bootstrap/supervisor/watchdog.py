@@ -30,11 +30,11 @@ READY_STATUS_BYTE: Final = b"+"
 """Keys are usable. From now on the supervisor is always restarted."""
 STARTUP_FAILED_STATUS_BYTE: Final = b"-"
 """Keystead cannot start, and the reason has been printed. A restart would not help."""
-RESTART_ARGUMENT: Final = "again"
+SUPERVISOR_RESTARTED_ARGUMENT: Final = "again"
 """The last argument of a supervisor that is restarted after Keystead was ready."""
 ORPHAN_EXIT_TIMEOUT_SECONDS: Final = 5.0
 """How long to wait for the children of a dead supervisor to exit."""
-_CHILDREN_FILE: Final = Path("/proc/thread-self/children")
+_PROC_CHILD_PIDS_FILE: Final = Path("/proc/thread-self/children")
 _STOP_SIGNALS: Final = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 
 
@@ -127,7 +127,7 @@ class Watchdog:
                 *KEYSTEAD_COMMAND,
                 *self._arguments,
                 str(self._write_end),
-                *([RESTART_ARGUMENT] if self._first_byte == READY_STATUS_BYTE else []),
+                *([SUPERVISOR_RESTARTED_ARGUMENT] if self._first_byte == READY_STATUS_BYTE else []),
             ],
             stdin=subprocess.DEVNULL,
             pass_fds=(*self._inherited, self._write_end),
@@ -143,4 +143,8 @@ class Watchdog:
 
 def _list_child_pids() -> frozenset[int]:
     """Return the IDs of this process's children, including zombies."""
-    return frozenset(map(int, _CHILDREN_FILE.read_text().split())) if _CHILDREN_FILE.exists() else frozenset()
+    return (
+        frozenset(map(int, _PROC_CHILD_PIDS_FILE.read_text().split()))
+        if _PROC_CHILD_PIDS_FILE.exists()
+        else frozenset()
+    )

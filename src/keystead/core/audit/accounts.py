@@ -56,7 +56,7 @@ class AccountHashChainTracker:
         self._bytes_since_ends_block = inf
         """Infinite until the first AccountHashChainHeadsBlock is written."""
 
-    def get_end(self, account: str) -> AccountHashChainHead:
+    def get_chain_head(self, account: str) -> AccountHashChainHead:
         """Return the newest position in an account's hash chain."""
         return self.ends.get(account, blocks.EMPTY_ACCOUNT_CHAIN_END)
 
@@ -67,7 +67,7 @@ class AccountHashChainTracker:
         written: list[bytes] = []
         self._pending_ends = {}
         for account, own in _group_by_account(frame).items():
-            uses = AccountRecords(frame.time, account, self.get_end(account), own.standings, own.keys, own.uses)
+            uses = AccountRecords(frame.time, account, self.get_chain_head(account), own.standings, own.keys, own.uses)
             self._pending_ends[account] = _append_encoded_records(uses, written)
         return blocks.AccountBlock(tuple(written))
 
@@ -77,7 +77,7 @@ class AccountHashChainTracker:
         self._pending_ends = {}
         self._bytes_since_ends_block += size
 
-    def build_ends_block_if_due(self) -> blocks.AccountHashChainHeadsBlock | None:
+    def build_chain_heads_block_if_due(self) -> blocks.AccountHashChainHeadsBlock | None:
         """Return a block that lists where each account's hash chain ends, for the start of an audit file.
 
         Returns None if fewer bytes were written since the last such block than a new one would take. Otherwise, with
@@ -86,7 +86,7 @@ class AccountHashChainTracker:
         is_due = self.version > 1 and self._bytes_since_ends_block >= _ACCOUNT_CHAIN_END_BYTES * len(self.ends)
         return blocks.AccountHashChainHeadsBlock(self.since, dict(self.ends)) if is_due else None
 
-    def commit_ends_block(self) -> None:
+    def commit_chain_heads_block(self) -> None:
         """Record that an AccountHashChainHeadsBlock was written."""
         self._bytes_since_ends_block = 0
 
@@ -114,7 +114,7 @@ def _append_encoded_records(uses: AccountRecords, written: list[bytes]) -> Accou
         end = _append_encoded_records(replace(uses, uses=uses.uses[:half]), written)
         return _append_encoded_records(replace(uses, before=end, uses=uses.uses[half:]), written)
     written.append(content)
-    return AccountHashChainHead(uses.last, blocks.compute_account_digest(content))
+    return AccountHashChainHead(uses.last_sequence_number, blocks.compute_account_digest(content))
 
 
 @lru_cache(1024)

@@ -10,13 +10,13 @@ import msgspec
 
 from keystead.core.audit.reading import TrailReader, read_header
 from keystead.core.encoding import Bytes16, Bytes32, ModuleIdField, StrictCodec
-from keystead.core.ports import Buffer, LogUsage
-from keystead.errors import REFUSALS_BY_NUMBER, Refusal
+from keystead.core.ports import Buffer, LogDiskUsage
+from keystead.errors import REFUSAL_CLASSES_BY_WIRE_CODE, Refusal
 from keystead.primitives.openssh import OperatorKey, OperatorPublicKey, verify_sshsig
 
 MAX_CHUNK_BYTES: Final = 256 * 1024
 """Limit for the content of one response. Reading more at once would delay customers' requests."""
-ACKNOWLEDGEMENT_NAMESPACE: Final = "keystead.archived.v1"
+ACKNOWLEDGEMENT_SIGNATURE_NAMESPACE: Final = "keystead.archived.v1"
 _DAY_MS: Final = 86_400_000
 _MIN_FREE_DISK_FRACTION: Final = 0.15
 
@@ -107,7 +107,7 @@ class TrailErrorResponse(msgspec.Struct, frozen=True, array_like=True, tag=9):
 
     def to_exception(self) -> Refusal:
         """Return the exception that this error response stands for."""
-        return REFUSALS_BY_NUMBER.get(self.number, Refusal)(self.detail)
+        return REFUSAL_CLASSES_BY_WIRE_CODE.get(self.number, Refusal)(self.detail)
 
 
 Request: TypeAlias = (
@@ -147,7 +147,7 @@ ACKNOWLEDGEMENT_CODEC: Final[StrictCodec[ArchiveAcknowledgement]] = StrictCodec(
 def sign_acknowledgement(acknowledgement: ArchiveAcknowledgement, key: OperatorKey) -> RemoveAuditFileRequest:
     """Sign the archiver's confirmation that it stored an audit file; return it as a request to delete the file."""
     encoded = ACKNOWLEDGEMENT_CODEC.encode(acknowledgement)
-    return RemoveAuditFileRequest(encoded, key.sign(ACKNOWLEDGEMENT_NAMESPACE, encoded))
+    return RemoveAuditFileRequest(encoded, key.sign(ACKNOWLEDGEMENT_SIGNATURE_NAMESPACE, encoded))
 
 
 def verify_acknowledgement(request: RemoveAuditFileRequest, archiver: OperatorPublicKey) -> ArchiveAcknowledgement:
@@ -156,7 +156,7 @@ def verify_acknowledgement(request: RemoveAuditFileRequest, archiver: OperatorPu
     Raises SignatureError, FormatError.
     """
     # Without this signature, anyone who reaches the socket could delete audit files that were never archived.
-    verify_sshsig(archiver, ACKNOWLEDGEMENT_NAMESPACE, request.acknowledgement, request.signature)
+    verify_sshsig(archiver, ACKNOWLEDGEMENT_SIGNATURE_NAMESPACE, request.acknowledgement, request.signature)
     return ACKNOWLEDGEMENT_CODEC.decode(request.acknowledgement)
 
 
@@ -169,7 +169,7 @@ class RetentionPolicy(msgspec.Struct, frozen=True):
     limit, archived files are deleted before ``days`` have passed.
     """
 
-    def has_expired(self, usage: LogUsage, now: int) -> bool:
+    def has_expired(self, usage: LogDiskUsage, now: int) -> bool:
         """Return whether the oldest audit file may be deleted once it is archived."""
         is_old = now - usage.changed > self.days * _DAY_MS
         return is_old or usage.size > self.share * (usage.size + usage.free)

@@ -31,7 +31,7 @@ INITIAL_CHAIN_DIGEST: Final = bytes(32)
 """The digest that each audit file's hash chain starts from. The link to the previous file is in the file's header."""
 LENGTH_PREFIX_BYTES: Final = 4
 """The length prefix is a big-endian integer."""
-TAG_BYTES: Final = 32
+MAC_TAG_BYTES: Final = 32
 DIGEST_BYTES: Final = 32
 """The digest follows the MAC."""
 _RECORDED_CONDITION_KEYS: Final = (
@@ -166,7 +166,7 @@ class AccountRecords(msgspec.Struct, frozen=True, array_like=True, gc=False):
     uses: tuple[AuditRecord, ...]
 
     @property
-    def last(self) -> int:
+    def last_sequence_number(self) -> int:
         """The sequence number, within the account, of the last record in this group."""
         return self.before.uses + len(self.uses)
 
@@ -223,8 +223,8 @@ def read_block(
     """
     content_start = start + LENGTH_PREFIX_BYTES
     content_end = content_start + int.from_bytes(part[start:content_start], "big")
-    content, tag = bytes(part[content_start:content_end]), part[content_end : content_end + TAG_BYTES]
-    digest = bytes(part[content_end + TAG_BYTES : content_end + TAG_BYTES + DIGEST_BYTES])
+    content, tag = bytes(part[content_start:content_end]), part[content_end : content_end + MAC_TAG_BYTES]
+    digest = bytes(part[content_end + MAC_TAG_BYTES : content_end + MAC_TAG_BYTES + DIGEST_BYTES])
     # A block that was edited, inserted, reordered or only partly written does not continue the hash chain.
     if sha256(b"".join((previous, content, tag))) != digest:
         return None
@@ -232,7 +232,7 @@ def read_block(
     # module would sign after a restart.
     if mac is not None:
         mac.verify(bytes(tag), previous, content)
-    return _codec.decode(content), digest, content_end + TAG_BYTES + DIGEST_BYTES
+    return _codec.decode(content), digest, content_end + MAC_TAG_BYTES + DIGEST_BYTES
 
 
 def compute_account_digest(encoded: bytes) -> bytes:

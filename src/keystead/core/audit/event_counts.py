@@ -9,10 +9,10 @@ import msgspec
 
 from keystead.core.audit.accounts import list_visible_keys
 from keystead.core.audit.blocks import AccountRecords
-from keystead.core.audit.event_pages import MAX_STATEMENT_AGE_MS, verify_statement
+from keystead.core.audit.event_pages import MAX_SIGNED_CHAIN_HEAD_AGE_MS, verify_signed_chain_head
 from keystead.core.audit.lookup import parse_user_name
 from keystead.core.operations.table import OPERATIONS
-from keystead.core.protocols.event_counts import SLOT_MS, CountQuery, TrailCounts
+from keystead.core.protocols.event_counts import TIME_SLOT_DURATION_MS, AuditTrailCounts, CountQuery
 from keystead.core.protocols.proof import decode_shared_claims
 from keystead.errors import FormatError
 from keystead.identifiers import ModuleId
@@ -34,7 +34,7 @@ class CounterKey(NamedTuple):
 
 def iter_counters(records: AccountRecords) -> Iterator[CounterKey]:
     """Yield the counters that these audit records increment: one for each record, and one for each of its keys."""
-    slot = records.time // SLOT_MS
+    slot = records.time // TIME_SLOT_DURATION_MS
     for use in records.uses:
         account, caller, session, operation = _parse_claims(records.standings[use.claims_index])
         # Counts must not reveal a key that the event itself hides.
@@ -58,17 +58,19 @@ def list_counted_operations(query: CountQuery) -> list[str]:
     return [name for name, operation in OPERATIONS.items() if operation.effect in query.effects]
 
 
-class CheckedCounts(msgspec.Struct, frozen=True):
+class ValidatedEventCounts(msgspec.Struct, frozen=True):
     """One module's event counts, and the period for which they are complete. VerifiedEvents describes the fields."""
 
     module: ModuleId
-    counts: TrailCounts
+    counts: AuditTrailCounts
     since: int
     until: int
     is_current: bool
 
 
-def check_counts(counts: TrailCounts, query: CountQuery, ed25519: bytes | None, now: int) -> CheckedCounts:
+def validate_event_counts(
+    counts: AuditTrailCounts, query: CountQuery, ed25519: bytes | None, now: int
+) -> ValidatedEventCounts:
     """Validate the event counts that an event reader returned for one module; raises Refusal.
 
     This verifies the module's signature on the end of the account's hash chain, but the counts themselves cannot be
@@ -76,18 +78,18 @@ def check_counts(counts: TrailCounts, query: CountQuery, ed25519: bytes | None, 
     """
     if len(counts.periods) != query.periods:
         raise FormatError(f"the event reader counted {len(counts.periods)} periods instead of {query.periods}")
-    statement = verify_statement(counts.statement, counts.module, query.account, ed25519)
+    statement = verify_signed_chain_head(counts.statement, counts.module, query.account, ed25519)
     since = max(counts.since, 0 if statement is None else statement.since)
-    return CheckedCounts(
+    return ValidatedEventCounts(
         module=counts.module,
         counts=counts,
-        since=since if since > query.first_slot * SLOT_MS else 0,
+        since=since if since > query.first_slot * TIME_SLOT_DURATION_MS else 0,
         until=counts.until if statement is None else statement.time,
-        is_current=statement is not None and statement.time > now - MAX_STATEMENT_AGE_MS,
+        is_current=statement is not None and statement.time > now - MAX_SIGNED_CHAIN_HEAD_AGE_MS,
     )
 
 
-def rank_names(counted: Iterable[tuple[str, int]], limit: int) -> tuple[tuple[str, int], ...]:
+def rank_names_by_event_count(counted: Iterable[tuple[str, int]], limit: int) -> tuple[tuple[str, int], ...]:
     """Sum the event counts per name, and return the ``limit`` highest totals. Ties are in alphabetical order."""
     totals = Counter[str]()
     for name, events in counted:

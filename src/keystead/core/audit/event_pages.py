@@ -20,21 +20,21 @@ from keystead.core.audit.blocks import (
 from keystead.core.audit.reading import AuditEntry, iter_entries
 from keystead.core.protocols.event_lookup import (
     MAX_EVENTS_PER_PAGE,
-    STATEMENT_CODEC,
+    SIGNED_CHAIN_HEAD_CODEC,
     UNBOUNDED_END_MS,
+    AuditTrailCursor,
+    AuditTrailEvents,
     EventQuery,
-    SignedAccountChainHead,
-    TrailCursor,
-    TrailEvents,
+    SignedAuditChainHead,
 )
 from keystead.errors import FormatError, TrailBroken
 from keystead.identifiers import ModuleId
 
-MAX_STATEMENT_AGE_MS: Final = 60_000
+MAX_SIGNED_CHAIN_HEAD_AGE_MS: Final = 60_000
 """How long a module's signature on the end of an account's hash chain counts as current."""
 
 
-class ModuleResult(Protocol):
+class ModuleAuditQueryResult(Protocol):
     """The events or counts of one module. The properties are described in VerifiedEvents."""
 
     @property
@@ -54,7 +54,7 @@ class ModuleResult(Protocol):
         """Whether a recent signed statement of the module confirms that all events up to ``until`` are included."""
 
 
-R = TypeVar("R", bound=ModuleResult)
+R = TypeVar("R", bound=ModuleAuditQueryResult)
 
 
 class VerifiedEvents(msgspec.Struct, gc=False):
@@ -78,16 +78,16 @@ class VerifiedEvents(msgspec.Struct, gc=False):
     """Time of the start of the available events; 0 if they go back at least to the start of the queried period."""
 
     @property
-    def next_cursor(self) -> TrailCursor:
+    def next_cursor(self) -> AuditTrailCursor:
         """The position at which the next page starts."""
         if self.entries:
             entry, digest = self.entries[-1]
-            return TrailCursor(self.module, AccountHashChainHead(entry.account_number, digest))
-        return TrailCursor(self.module, self.older_end if self.has_more else EMPTY_ACCOUNT_CHAIN_END)
+            return AuditTrailCursor(self.module, AccountHashChainHead(entry.account_number, digest))
+        return AuditTrailCursor(self.module, self.older_end if self.has_more else EMPTY_ACCOUNT_CHAIN_END)
 
 
 def verify_events(
-    response: TrailEvents,
+    response: AuditTrailEvents,
     query: EventQuery,
     end: AccountHashChainHead | None,
     ed25519: bytes | None,
@@ -100,7 +100,7 @@ def verify_events(
     ``end`` is where the previous page ended, or None if it had no events of this module. ``ed25519`` is the module's
     public key, or None if it is no longer a member. ``is_first`` is true for the first page.
     """
-    statement = verify_statement(response.statement, response.module, query.account, ed25519)
+    statement = verify_signed_chain_head(response.statement, response.module, query.account, ed25519)
     if statement is not None and is_first and query.end == UNBOUNDED_END_MS:
         end = statement.end
     uses = [_decode_account_records(encoded, query) for encoded in response.uses]
@@ -123,7 +123,7 @@ def verify_events(
         older_end=uses[-1].before if uses else end or EMPTY_ACCOUNT_CHAIN_END,
         has_more=response.has_more,
         until=response.until if statement is None else statement.time,
-        is_current=statement is not None and statement.time > now - MAX_STATEMENT_AGE_MS,
+        is_current=statement is not None and statement.time > now - MAX_SIGNED_CHAIN_HEAD_AGE_MS,
         since=since if since > query.start else 0,
     )
 
@@ -139,9 +139,9 @@ def _list_newest_entries(module: ModuleId, records: AccountRecords, last: int) -
     return found[::-1]
 
 
-def verify_statement(
+def verify_signed_chain_head(
     encoded: bytes, module: ModuleId, account: str, ed25519: bytes | None
-) -> SignedAccountChainHead | None:
+) -> SignedAuditChainHead | None:
     """Verify and return the end of an account's hash chain, as signed by a module; raises Refusal.
 
     Returns None if ``encoded`` is empty, or if the module has left the domain, so that its public key is no longer
@@ -149,8 +149,8 @@ def verify_statement(
     """
     if not encoded or ed25519 is None:
         return None
-    statement = STATEMENT_CODEC.decode(encoded)
-    STATEMENT_CODEC.verify(ed25519, encoded)
+    statement = SIGNED_CHAIN_HEAD_CODEC.decode(encoded)
+    SIGNED_CHAIN_HEAD_CODEC.verify(ed25519, encoded)
     # Stops a reader from hiding events behind a genuine statement about another module or an idle account.
     if (statement.module, statement.account) != (module, account):
         raise TrailBroken("the event reader returned a signed statement for a different module or account")
@@ -168,13 +168,13 @@ def _decode_account_records(encoded: bytes, query: EventQuery) -> AccountRecords
 def _require_descending_order(last: int, uses: Iterable[AccountRecords]) -> None:
     """Raise TrailBroken unless sequence numbers descend from ``last``. Otherwise paging might never end."""
     for records in uses:
-        if records.last > last or not records.uses:
+        if records.last_sequence_number > last or not records.uses:
             raise TrailBroken("the event reader returned duplicate or out-of-order events")
         last = records.before.uses
 
 
 def _require_complete_chain(
-    response: TrailEvents,
+    response: AuditTrailEvents,
     start: int,
     expected_end: AccountHashChainHead | None,
     uses: Sequence[AccountRecords],
@@ -225,7 +225,9 @@ def pop_newest_entries(trails: Iterable[VerifiedEvents], limit: int) -> list[Aud
     return taken
 
 
-def find_unconfirmed_modules(trails: Iterable[ModuleResult], members: Mapping[ModuleId, bytes]) -> dict[ModuleId, int]:
+def find_modules_with_unconfirmed_events(
+    trails: Iterable[ModuleAuditQueryResult], members: Mapping[ModuleId, bytes]
+) -> dict[ModuleId, int]:
     """Return the modules whose events may be incomplete, each with the time up to which they are known (or 0)."""
     found = {trail.module: trail for trail in trails}
     return {

@@ -114,7 +114,7 @@ class TrailReader:
         """Yield the entries appended to the current file since it was read; raises as ``read`` does."""
         view = memoryview(part)
         header = read_header(part)
-        author = derive_author_id(header)
+        author = derive_writer_id(header)
         while (found := blocks.read_block(view, self.end, self.digest, self._mac)) is not None:
             block, digest, end = found
             yield from self._read_block_entries(block, header, author)
@@ -128,7 +128,7 @@ class TrailReader:
             bool(rest)
             and (
                 not content
-                or len(rest) <= blocks.LENGTH_PREFIX_BYTES + content + blocks.TAG_BYTES + blocks.DIGEST_BYTES
+                or len(rest) <= blocks.LENGTH_PREFIX_BYTES + content + blocks.MAC_TAG_BYTES + blocks.DIGEST_BYTES
             ),
         )
 
@@ -143,7 +143,7 @@ class TrailReader:
 
     def _begin_audit_file(self, header: blocks.Header) -> None:
         """Start the next audit file; raises TrailBroken if it does not follow the previous one."""
-        module = derive_author_id(header)
+        module = derive_writer_id(header)
         # Detects a file that was replaced by one signed with another key.
         if self.module not in (None, module):
             raise TrailBroken("the part is of another module's audit trail")
@@ -197,7 +197,7 @@ class TrailReader:
             entry for entry in iter_entries(author, records) if entry.standing.account == records.account
         )
         self.accounts[records.account] = blocks.AccountHashChainHead(
-            records.last, blocks.compute_account_digest(encoded)
+            records.last_sequence_number, blocks.compute_account_digest(encoded)
         )
 
     def _number_entries(self, entries: Iterable[AuditEntry]) -> Iterator[AuditEntry]:
@@ -229,7 +229,7 @@ def is_self_contained(beginning: Buffer) -> bool:
     )
 
 
-def derive_author_id(header: blocks.Header) -> Author:
+def derive_writer_id(header: blocks.Header) -> Author:
     """Return the ID of an audit file's writer: a module's ID, or the operator ID of an authentication service."""
     if isinstance(header, blocks.ServiceAuditFileHeader):
         return derive_operator_id(OperatorPublicKey(kind=ED25519_KEY_TYPE, ed25519=header.ed25519))

@@ -8,10 +8,10 @@ from typing import Final, Protocol
 
 from keystead import errors
 from keystead.core.audit import accounts, blocks
-from keystead.core.audit.reading import Author, TrailReader, derive_author_id, is_self_contained, read_header
+from keystead.core.audit.reading import Author, TrailReader, derive_writer_id, is_self_contained, read_header
 from keystead.core.failpoints import DurableStep, durable
 from keystead.core.format_level import PermittedFormatLevel
-from keystead.core.ports import AppendOnlyLog, LogUsage
+from keystead.core.ports import AppendOnlyLog, LogDiskUsage
 from keystead.primitives.digest import Mac
 from keystead.primitives.labels import Label
 from keystead.primitives.openssh import OperatorKey, OperatorPublicKey
@@ -78,7 +78,7 @@ class AuditTrail:
         self._first_needed_part = 0
         """Number of the first audit file that is read at the next startup."""
         self._mac = signer.derive_mac(Label.AUDIT_TRAIL_TAG)
-        self.author: Final = derive_author_id(blocks.build_header(signer.public, 1, 0, blocks.INITIAL_CHAIN_DIGEST))
+        self.author: Final = derive_writer_id(blocks.build_header(signer.public, 1, 0, blocks.INITIAL_CHAIN_DIGEST))
         self._size = 0
         """Size of the current audit file in bytes; 0 if the next block starts a new file."""
         self._first_record_time = 0
@@ -104,7 +104,7 @@ class AuditTrail:
 
     def record(self, block: blocks.RecordBlock) -> None:
         """Durably append a block of audit records. Raises NotWrittenDown if the disk is full or broken."""
-        self._enable_account_chains()
+        self._enable_per_account_hash_chains()
         if self._size >= MAX_AUDIT_FILE_BYTES:
             self._finish_audit_file()
         self._ensure_open_audit_file()
@@ -114,7 +114,7 @@ class AuditTrail:
         self._uses += len(block.uses)
         self._is_signed = False
 
-    def _enable_account_chains(self) -> None:
+    def _enable_per_account_hash_chains(self) -> None:
         """Switch to one hash chain per account if the format level permits it; raises NotWrittenDown."""
         if self._accounts.version == 1 and self._permitted.allows(accounts.MIN_FORMAT_LEVEL):
             self._finish_audit_file()
@@ -127,18 +127,18 @@ class AuditTrail:
                     2, {}, self._last_record_time + 1 if self._uses else 0
                 )
 
-    def get_account_end(self, account: str) -> blocks.AccountHashChainHead:
+    def get_account_chain_head(self, account: str) -> blocks.AccountHashChainHead:
         """Return the end of an account's hash chain in a module's audit trail.
 
         Raises NeedsHigherLevel or NotReady while records are not yet separated by account, and NotWrittenDown.
         """
-        self._enable_account_chains()
+        self._enable_per_account_hash_chains()
         if self._accounts.version == 1:
             self._permitted.require(accounts.MIN_FORMAT_LEVEL)
-        return self._accounts.get_end(account)
+        return self._accounts.get_chain_head(account)
 
     @property
-    def account_chains_start(self) -> int:
+    def per_account_chains_start_time(self) -> int:
         """Time since which records are separated by account; 0 if they always were."""
         return self._accounts.since
 
@@ -161,30 +161,30 @@ class AuditTrail:
             self._finish_audit_file()
 
     @property
-    def finished(self) -> int:
+    def last_finished_file_number(self) -> int:
         """Number of the last audit file that will no longer change; 0 if there is none."""
         return self._part - 1 if self._size else self._part
 
-    def is_needed(self, part: int) -> bool:
+    def is_file_needed_for_restart(self, part: int) -> bool:
         """Return whether an audit file is needed to resume after a restart."""
         return part >= self._first_needed_part
 
-    def usage(self) -> LogUsage:
+    def get_disk_usage(self) -> LogDiskUsage:
         """Return the oldest audit file, and the used and free disk space."""
-        return self._log.usage()
+        return self._log.get_disk_usage()
 
     def read(self, part: int, start: int, size: int) -> bytes:
         """Return a chunk of a finished audit file; raises PartUnavailable, OSError."""
-        if part > self.finished:
+        if part > self.last_finished_file_number:
             raise errors.PartUnavailable(f"audit file {part} is still being written")
         return self._log.read(part, start, size)
 
     @property
-    def newest(self) -> int:
+    def newest_file_number(self) -> int:
         """Number of the newest audit file; 0 if there is none."""
         return self._part
 
-    def read_any_file(self, part: int, start: int, size: int) -> bytes:
+    def read_live_file(self, part: int, start: int, size: int) -> bytes:
         """Return a chunk of an audit file that may still grow; raises OSError."""
         if part == self._part and self._size:
             size = min(size, max(self._size - start, 0))
@@ -196,7 +196,7 @@ class AuditTrail:
         Raises NotArchived, NotWrittenDown, OSError.
         """
         # Even the archiver cannot cut a hole into the audit trail, or delete a file that a restart needs.
-        if part != self.usage().oldest or self.is_needed(part):
+        if part != self.get_disk_usage().oldest or self.is_file_needed_for_restart(part):
             raise errors.NotArchived(f"cannot delete audit file {part}: it is not the oldest, or a restart needs it")
         # If the archived copy is truncated or altered, deleting the original would destroy evidence.
         if read_header(self._log.read(part + 1, 0, _HEADER_READ_BYTES)).previous != digest:
@@ -213,19 +213,19 @@ class AuditTrail:
             self._start_audit_file()
 
     def _start_audit_file(self) -> None:
-        version, ends = self._accounts.version, self._accounts.build_ends_block_if_due()
+        version, ends = self._accounts.version, self._accounts.build_chain_heads_block_if_due()
         header = blocks.build_header(self._signer.public, self._part + 1, self._uses, self._digest, version)
         written, digest = blocks.encode_block(header, blocks.INITIAL_CHAIN_DIGEST, self._mac)
         if ends is not None:
             ends_block, digest = blocks.encode_block(ends, digest, self._mac)
             written += ends_block
         self._has_failed = True  # until the call returns
-        self._log.begin(header.part, written)
+        self._log.start_file(header.part, written)
         self._has_failed = False
         self._part, self._digest, self._size, self._first_record_time = header.part, digest, len(written), 0
         if ends is not None or version == 1:
             self._first_needed_part = header.part
-            self._accounts.commit_ends_block()
+            self._accounts.commit_chain_heads_block()
 
     def _append(self, block: blocks.Block) -> None:
         written, digest = blocks.encode_block(block, self._digest, self._mac)
@@ -245,16 +245,16 @@ class MultiProcessAuditTrail(AuditTrail):
         self._part, self._uses, self._digest, self._is_signed, self._size = 0, 0, blocks.INITIAL_CHAIN_DIGEST, True, 0
 
     @property
-    def finished(self) -> int:
+    def last_finished_file_number(self) -> int:
         """Number of the last audit file that will no longer change.
 
         That is the second newest file, because another process may still write to the newest.
         """
-        return max(self._log.newest() - 1, 0)
+        return max(self._log.get_newest_file_number() - 1, 0)
 
-    def is_needed(self, part: int) -> bool:
+    def is_file_needed_for_restart(self, part: int) -> bool:
         """Return whether an audit file is the newest one."""
-        return part >= self._log.newest()
+        return part >= self._log.get_newest_file_number()
 
     def rotate_file_if_older(self, moment: int) -> None:
         """Start a new audit file if the first record of the current one is older than ``moment``.
@@ -272,7 +272,7 @@ class MultiProcessAuditTrail(AuditTrail):
         If the whole audit trail was moved away, a new one starts. Raises OperatorError if it was otherwise changed or
         belongs to another service, and OSError.
         """
-        newest = self._log.newest()
+        newest = self._log.get_newest_file_number()
         if not newest:
             self._resume()
             return
@@ -309,7 +309,7 @@ def _read_trail_end(log: AppendOnlyLog, author: Author, mac: Mac) -> tuple[Trail
     verified by their MACs. Raises OperatorError if a file was tampered with.
     """
     reader = TrailReader(own=mac)
-    part = first = log.newest()
+    part = first = log.get_newest_file_number()
     if not part:
         return reader, 0
     is_changed = False
@@ -317,7 +317,7 @@ def _read_trail_end(log: AppendOnlyLog, author: Author, mac: Mac) -> tuple[Trail
         while not is_self_contained(log.read(part, 0, _HEADER_READ_BYTES)):
             part -= 1
         first = part
-        for part in range(first, log.newest() + 1):
+        for part in range(first, log.get_newest_file_number() + 1):
             _read_own_audit_file(reader, log.read(part), author)
     except (errors.SignatureError, errors.TrailBroken):
         is_changed = True
@@ -336,7 +336,7 @@ def _read_trail_end(log: AppendOnlyLog, author: Author, mac: Mac) -> tuple[Trail
 
 def _read_own_audit_file(reader: TrailReader, part: bytes, author: Author) -> None:
     """Read the next file of this process's audit trail; raises OperatorError if another process wrote it."""
-    if derive_author_id(read_header(part)) != author:
+    if derive_writer_id(read_header(part)) != author:
         raise errors.OperatorError(
             "the audit trail was written by a different module or service", "move it elsewhere to begin a new one"
         )

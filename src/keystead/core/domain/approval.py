@@ -3,10 +3,10 @@
 import msgspec
 
 from keystead.core.domain.change_preview import preview_state
-from keystead.core.domain.change_request import CHANGES_WITHOUT_TOKEN, ApprovedRequest, ChangeRequest
+from keystead.core.domain.change_request import CHANGES_WITHOUT_NEW_DOMAIN_TOKEN, ApprovedRequest, ChangeRequest
 from keystead.core.domain.quorum import iter_operators
 from keystead.core.domain.state import DomainState
-from keystead.core.domain.succession import require_successor_quorum, verify_request, verify_signers
+from keystead.core.domain.succession import require_quorum_under_new_rules, verify_request, verify_signers
 from keystead.errors import QuorumNotMet
 from keystead.identifiers import OperatorId
 
@@ -28,13 +28,13 @@ def compute_approval_progress(
     ``change_preview.preview_state``.
     """
     signers = verify_signers(state, approved)
-    after = None if isinstance(request.change, CHANGES_WITHOUT_TOKEN) else preview_state(state, request)
+    after = None if isinstance(request.change, CHANGES_WITHOUT_NEW_DOMAIN_TOKEN) else preview_state(state, request)
     rules = [domain.rules.get_rule(request.kind) for domain in (state, after) if domain is not None]
     remaining_signers = frozenset(OperatorId(name) for rule in rules for name in iter_operators(rule)) - signers
     try:
         verify_request(state, token, approved, now)
         if after is not None:
-            require_successor_quorum(after, request, approved)
+            require_quorum_under_new_rules(after, request, approved)
     except QuorumNotMet:
         return ApprovalProgress(signers, has_quorum=False, remaining_signers=remaining_signers)
     return ApprovalProgress(signers, has_quorum=True, remaining_signers=remaining_signers)

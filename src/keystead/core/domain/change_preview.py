@@ -16,19 +16,19 @@ from keystead.core.domain.quorum import RequestKind, count_min_signers, find_ind
 from keystead.core.domain.rule_syntax import format_operator_name, format_rule
 from keystead.core.domain.state import (
     DomainKeyEntry,
-    DomainKeyHolder,
     DomainState,
     Member,
     MemberRole,
     Operator,
     Permission,
+    SealingKeyRecord,
     compute_module_fingerprint,
 )
 from keystead.core.domain.succession import apply_request
 from keystead.identifiers import ModuleId
 
 _SHORT_ID_DIGITS: Final = 16
-_PLACEHOLDER_COMMITMENT: Final = bytes(32)
+_PLACEHOLDER_KEY_COMMITMENT: Final = bytes(32)
 _MEMORY_ONLY_WARNING: Final = (
     "all members keep their root secret in memory only: if all modules stop at the same time, every key is lost for "
     "good; add a recovery member, or one with another slot"
@@ -56,7 +56,7 @@ _WARNING_BY_CHANGE_TYPE: Final[dict[type[change_request.DomainChange], str]] = {
     change_request.RecoverDomain: (
         "cannot be undone: members that are not listed are removed, and their sealing keys stay outstanding"
     ),
-    change_request.RecordDestruction: (
+    change_request.RecordSealingKeyDestruction: (
         "shredding receipts will state that these sealing keys are destroyed, as the module attested"
     ),
     change_request.ChangeParameters: "a shorter retirement leaves less time to notice that a key is still needed",
@@ -106,7 +106,7 @@ def preview_change(
         *_warn_of_services_without_host(before, request.change, history),
     )
     summary = _summarize_change(before, request.change)
-    if isinstance(request.change, change_request.CHANGES_WITHOUT_TOKEN):
+    if isinstance(request.change, change_request.CHANGES_WITHOUT_NEW_DOMAIN_TOKEN):
         return ChangePreview(summary, (), warnings, ())
     after = preview_state(before, request)
     compared = tuple(list_fingerprint_checks(request.change, before))
@@ -143,7 +143,7 @@ def preview_state(before: DomainState, request: change_request.ChangeRequest) ->
     A domain key that the request adds does not exist yet, so its cryptographic commitment is a placeholder. Raises the
     errors of ``succession.apply_request``.
     """
-    return apply_request(before, request, {derive_domain_key_id(request): _PLACEHOLDER_COMMITMENT})
+    return apply_request(before, request, {derive_domain_key_id(request): _PLACEHOLDER_KEY_COMMITMENT})
 
 
 def describe_state(state: DomainState) -> dict[str, tuple[str, ...]]:
@@ -156,13 +156,13 @@ def describe_state(state: DomainState) -> dict[str, tuple[str, ...]]:
         "parameters": (
             f"a domain key is retired for {format_duration(state.parameters.retirement_ms)} before it may be dropped",
         ),
-        "placement": tuple(_describe_placement(state)),
+        "placement": tuple(_describe_placement_attributes(state)),
         "dropped domain keys": tuple(
             f"{format_short_id(key.id)}  of versions {key.added_version} to {key.dropped_version - 1}"
             for key in state.dropped
         ),
         "removed operators": tuple(map(format_short_id, state.removed_operators)),
-        "holders of sealing keys": tuple(describe_holder(holder, state) for holder in state.holders),
+        "holders of sealing keys": tuple(describe_sealing_key_record(holder, state) for holder in state.holders),
     }
 
 
@@ -170,7 +170,7 @@ def describe_member(member: Member) -> str:
     """Describe a member in one line: name, role, kind of root secret storage (slot), id and key fingerprint."""
     fingerprint = compute_module_fingerprint(member.identity, member.sealing, member.slot)
     role, slot = member.role.name.lower(), member.slot.name.lower()
-    if member.device_key:
+    if member.hsm_rsa_modulus:
         slot = f"{slot} with domain keys"
     return f"{member.name}  {role}  slot {slot}  {format_short_id(member.id)}  {fingerprint}"
 
@@ -189,7 +189,7 @@ def describe_domain_key(entry: DomainKeyEntry, state: DomainState) -> str:
     return f"{format_short_id(entry.id)}  since version {entry.added_version}  {entry.status.name.lower()}{newest}"
 
 
-def describe_holder(holder: DomainKeyHolder, state: DomainState) -> str:
+def describe_sealing_key_record(holder: SealingKeyRecord, state: DomainState) -> str:
     """Describe a module's sealing key in one line: module, digest, root secret storage, domain versions and status."""
     name = format_module_name(holder.module, state)
     until = f" to {holder.until - 1}" if holder.until else ""
@@ -225,7 +225,7 @@ def _describe_rules(state: DomainState) -> Iterator[str]:
         yield f"{format_request_kind(routine_rule.kind)}: {format_rule(routine_rule.rule, state)}"
 
 
-def _describe_placement(state: DomainState) -> Iterator[str]:
+def _describe_placement_attributes(state: DomainState) -> Iterator[str]:
     placement = state.placement
     for demanded, party_kind in (
         (placement.required_of_modules, "module"),
@@ -296,8 +296,8 @@ SUMMARY_FORMATTERS: Final[Mapping[type[change_request.DomainChange], Callable[[D
     change_request.ReinstateDomainKey: lambda _, change: (
         f"reinstate the domain key {format_short_id(change.key)}: members decrypt with it again"
     ),
-    change_request.RenewHolder: lambda _, __: "replace the sealing key of one member",
-    change_request.RecordDestruction: lambda _, __: "record that a module destroyed its former sealing keys",
+    change_request.RenewSealingKey: lambda _, __: "replace the sealing key of one member",
+    change_request.RecordSealingKeyDestruction: lambda _, __: "record that a module destroyed its former sealing keys",
     change_request.ChangeParameters: lambda _, __: "replace the parameters",
     change_request.ChangePlacement: lambda _, __: "change attributes, or what the domain demands",
     change_request.DiscardDamagedKeys: lambda _, change: (

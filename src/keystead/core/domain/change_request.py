@@ -18,7 +18,7 @@ from keystead.identifiers import KeyId, OperatorId, key_id_from_arn
 from keystead.primitives.openssh import OperatorKey, has_default_parameters
 
 SSHSIG_NAMESPACE: Final = "keystead.change-request.v1"
-DOCUMENT_PURPOSE: Final = "keystead change request"
+DOCUMENT_PURPOSE_LABEL: Final = "keystead change request"
 MAX_OPERATORS_PER_HOST: Final = 8
 """Maximum number of operators in a request that adds a host. Below format level 4, the same maximum applies to a
 request that removes hosts, however many it removes.
@@ -100,13 +100,15 @@ class ReinstateDomainKey(msgspec.Struct, frozen=True, array_like=True, tag=int(R
     key: Bytes16
 
 
-class RenewHolder(msgspec.Struct, frozen=True, array_like=True, tag=int(RequestKind.RENEW_HOLDER)):
+class RenewSealingKey(msgspec.Struct, frozen=True, array_like=True, tag=int(RequestKind.RENEW_HOLDER)):
     """Replace the sealing key of one member."""
 
     offer: bytes
 
 
-class RecordDestruction(msgspec.Struct, frozen=True, array_like=True, tag=int(RequestKind.RECORD_DESTRUCTION)):
+class RecordSealingKeyDestruction(
+    msgspec.Struct, frozen=True, array_like=True, tag=int(RequestKind.RECORD_DESTRUCTION)
+):
     """Record a module's statement that it destroyed its previous sealing keys."""
 
     attestation: bytes
@@ -233,15 +235,15 @@ DomainChange: TypeAlias = (
     | AbandonToken
     | RecoverDomain
     | ReinstateDomainKey
-    | RenewHolder
-    | RecordDestruction
+    | RenewSealingKey
+    | RecordSealingKeyDestruction
     | ChangeParameters
     | DiscardDamagedKeys
     | AddHost
     | ChangePlacement
     | RemoveHost
 )
-CHANGES_WITHOUT_TOKEN: Final = (AbandonToken, DiscardDamagedKeys)
+CHANGES_WITHOUT_NEW_DOMAIN_TOKEN: Final = (AbandonToken, DiscardDamagedKeys)
 """Changes that leave the domain's state unchanged."""
 
 
@@ -274,8 +276,8 @@ REQUEST_KINDS: Final = {
     AbandonToken: RequestKind.ABANDON,
     RecoverDomain: RequestKind.RECOVER,
     ReinstateDomainKey: RequestKind.REINSTATE_DOMAIN_KEY,
-    RenewHolder: RequestKind.RENEW_HOLDER,
-    RecordDestruction: RequestKind.RECORD_DESTRUCTION,
+    RenewSealingKey: RequestKind.RENEW_HOLDER,
+    RecordSealingKeyDestruction: RequestKind.RECORD_DESTRUCTION,
     ChangeParameters: RequestKind.CHANGE_PARAMETERS,
     DiscardDamagedKeys: RequestKind.DISCARD_DAMAGED,
     AddHost: RequestKind.ADD_HOST,
@@ -290,7 +292,9 @@ def _trim_request_fields(request: list[Any]) -> None:
         omit_empty_add_host_fields(change)
 
 
-CODEC: Final[DocumentCodec[ChangeRequest]] = DocumentCodec(ChangeRequest, DOCUMENT_PURPOSE, 1, _trim_request_fields)
+CODEC: Final[DocumentCodec[ChangeRequest]] = DocumentCodec(
+    ChangeRequest, DOCUMENT_PURPOSE_LABEL, 1, _trim_request_fields
+)
 
 
 class OperatorSignature(msgspec.Struct, frozen=True, array_like=True):
@@ -307,7 +311,7 @@ class ApprovedRequest(msgspec.Struct, frozen=True, array_like=True):
     signatures: Annotated[tuple[OperatorSignature, ...], Meta(max_length=64)]
 
 
-APPROVED_CODEC: Final[DocumentCodec[ApprovedRequest]] = DocumentCodec(
+APPROVED_REQUEST_CODEC: Final[DocumentCodec[ApprovedRequest]] = DocumentCodec(
     ApprovedRequest, "keystead approved change request", 1
 )
 
@@ -336,7 +340,7 @@ def get_required_format_level(approved: ApprovedRequest) -> int:
         if isinstance(change, AddMember)
         else []
     )
-    is_new = is_new or any(member.device_key for member in members)
+    is_new = is_new or any(member.hsm_rsa_modulus for member in members)
     is_unusual = not all(has_default_parameters(SSHSIG_NAMESPACE, entry.signature) for entry in approved.signatures)
     return 2 if is_new or is_unusual else 1
 

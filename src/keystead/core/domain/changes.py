@@ -12,13 +12,13 @@ import msgspec
 from keystead.core.domain import change_request, quorum
 from keystead.core.domain import holders as destruction
 from keystead.core.domain.holders import (
-    add_holders,
+    add_sealing_key_records,
     get_join_version,
-    mark_destroyed,
+    mark_sealing_keys_destroyed,
     record_member_departure,
-    renew_holder,
+    record_sealing_key_replacement,
 )
-from keystead.core.domain.offer import apply_offer
+from keystead.core.domain.offer import apply_proposed_sealing_key
 from keystead.core.domain.state import (
     DomainKeyEntry,
     DomainKeyStatus,
@@ -49,19 +49,19 @@ def apply_change(before: DomainState, request: change_request.ChangeRequest, com
     """Return the next version of the state with only this change made; raises StateMismatch if it does not apply."""
     if isinstance(request.change, change_request.AddDomainKey):
         return _add_domain_key(before, request, commitments)
-    if isinstance(request.change, change_request.CHANGES_WITHOUT_TOKEN):
+    if isinstance(request.change, change_request.CHANGES_WITHOUT_NEW_DOMAIN_TOKEN):
         raise StateMismatch("this kind of request does not change the domain's state, so it produces no token")
     after = _CHANGE_FUNCTIONS[type(request.change)](before, request.change, request.predecessor)
     if not after.active_member_ids:
         raise StateMismatch("the domain would have no active member left")
     _check_all_members_can_get_domain_keys(before, after)
-    _check_attributes(after)
+    _check_required_placement_attributes(after)
     return _replace(after, version=before.version + 1)
 
 
 def _check_all_members_can_get_domain_keys(before: DomainState, after: DomainState) -> None:
     """Raise StateMismatch if a member without an HSM could not get the domain keys from any other member."""
-    in_memory = [member for member in after.members if not member.device_key]
+    in_memory = [member for member in after.members if not member.hsm_rsa_modulus]
     if in_memory and not any(
         member.role is MemberRole.ACTIVE and before.find_member(member.id) for member in in_memory
     ):
@@ -72,7 +72,7 @@ def _check_all_members_can_get_domain_keys(before: DomainState, after: DomainSta
         )
 
 
-def _check_attributes(after: DomainState) -> None:
+def _check_required_placement_attributes(after: DomainState) -> None:
     """Raise StateMismatch if a module or operator lacks an attribute, such as a location, that the domain requires.
 
     See M38 in the threat model.
@@ -108,7 +108,9 @@ def _add_member(before: DomainState, change: change_request.AddMember, _: bytes)
     if before.find_member(change.member.id) is not None:
         raise StateMismatch("the module is already a member")
     members = tuple(sorted((*before.members, change.member), key=lambda member: member.id))
-    return _replace(before, members=members, holders=add_holders(before.holders, (change.member,), before.version + 1))
+    return _replace(
+        before, members=members, holders=add_sealing_key_records(before.holders, (change.member,), before.version + 1)
+    )
 
 
 def _add_host(before: DomainState, change: change_request.AddHost, predecessor: bytes) -> DomainState:
@@ -159,7 +161,7 @@ def may_lose_hsm_keys(before: DomainState, leaving: Collection[bytes]) -> bool:
     A customer key is copied only to the HSMs that belong to the domain when its record is encrypted. An HSM that joined
     later gets the key at the next rotation of the domain key, which re-encrypts all records.
     """
-    if not all(member.device_key for member in before.members):
+    if not all(member.hsm_rsa_modulus for member in before.members):
         return False  # such a domain has no customer keys in HSMs
     oldest = min(
         (entry.added_version for entry in before.domain_keys if entry.status is DomainKeyStatus.ACTIVE), default=0
@@ -256,9 +258,9 @@ def _drop_domain_key(before: DomainState, change: change_request.DropDomainKey, 
             "a majority of the active members must stay in the domain when a domain key is dropped: "
             "first remove the lost members with a separate request"
         )
-    renewed = [apply_offer(after, predecessor, change.key, offer) for offer in change.offers]
+    renewed = [apply_proposed_sealing_key(after, predecessor, change.key, offer) for offer in change.offers]
     # A member that kept its old sealing key could recover the dropped key from an old token.
-    _require_all_offers(after, renewed)
+    _require_new_sealing_keys_from_all(after, renewed)
     for member in renewed:
         after = _replace_sealing_key(after, member)
     dropped = DroppedKey(entry.id, entry.added_version, before.version + 1)
@@ -269,7 +271,7 @@ def _drop_domain_key(before: DomainState, change: change_request.DropDomainKey, 
     )
 
 
-def _require_all_offers(after: DomainState, renewed: list[Member]) -> None:
+def _require_new_sealing_keys_from_all(after: DomainState, renewed: list[Member]) -> None:
     offering = [member.id for member in renewed]
     if offering != sorted(set(offering)):
         raise StateMismatch("the proposed sealing keys must be sorted by member id, with at most one for each member")
@@ -281,14 +283,16 @@ def _require_all_offers(after: DomainState, renewed: list[Member]) -> None:
 
 
 def _renew_member_sealing_key(
-    before: DomainState, change: change_request.RenewHolder, predecessor: bytes
+    before: DomainState, change: change_request.RenewSealingKey, predecessor: bytes
 ) -> DomainState:
-    return _replace_sealing_key(before, apply_offer(before, predecessor, b"", change.offer))
+    return _replace_sealing_key(before, apply_proposed_sealing_key(before, predecessor, b"", change.offer))
 
 
 def _replace_sealing_key(before: DomainState, renewed: Member) -> DomainState:
     members = tuple(renewed if member.id == renewed.id else member for member in before.members)
-    return _replace(before, members=members, holders=renew_holder(before.holders, renewed, before.version + 1))
+    return _replace(
+        before, members=members, holders=record_sealing_key_replacement(before.holders, renewed, before.version + 1)
+    )
 
 
 def _recover_domain(before: DomainState, change: change_request.RecoverDomain, _: bytes) -> DomainState:
@@ -300,7 +304,7 @@ def _recover_domain(before: DomainState, change: change_request.RecoverDomain, _
         if member.id not in listed:
             after = _remove_module(after, member.id)
     joining = [member for member in change.members if not _is_existing_member(before, member)]
-    holders = add_holders(after.holders, joining, before.version + 1)
+    holders = add_sealing_key_records(after.holders, joining, before.version + 1)
     after = _replace(after, members=change.members, holders=holders)
     if not any(member.role is MemberRole.ACTIVE and before.find_member(member.id) for member in after.members):
         raise StateMismatch("no member that has the domain keys would remain active")
@@ -317,12 +321,14 @@ def _is_existing_member(before: DomainState, member: Member) -> bool:
     return True
 
 
-def _record_destruction(before: DomainState, change: change_request.RecordDestruction, _: bytes) -> DomainState:
-    module, version = destruction.verify_attestation(before.domain, change.attestation)
+def _record_sealing_key_destruction(
+    before: DomainState, change: change_request.RecordSealingKeyDestruction, _: bytes
+) -> DomainState:
+    module, version = destruction.verify_destruction_attestation(before.domain, change.attestation)
     # Stops a module from attesting in advance to the destruction of keys that it has yet to use.
     if version > before.version:
         raise StateMismatch("the module's attestation of key destruction is for a future version of the domain")
-    return _replace(before, holders=mark_destroyed(before.holders, module, version))
+    return _replace(before, holders=mark_sealing_keys_destroyed(before.holders, module, version))
 
 
 _CHANGE_FUNCTIONS: Final[
@@ -337,8 +343,8 @@ _CHANGE_FUNCTIONS: Final[
     change_request.DropDomainKey: _drop_domain_key,
     change_request.RecoverDomain: _recover_domain,
     change_request.ReinstateDomainKey: _reinstate_domain_key,
-    change_request.RenewHolder: _renew_member_sealing_key,
-    change_request.RecordDestruction: _record_destruction,
+    change_request.RenewSealingKey: _renew_member_sealing_key,
+    change_request.RecordSealingKeyDestruction: _record_sealing_key_destruction,
     change_request.ChangeParameters: _change_parameters,
     change_request.AddHost: _add_host,
     change_request.ChangePlacement: _change_placement,

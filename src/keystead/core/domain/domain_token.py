@@ -20,7 +20,7 @@ from keystead.identifiers import DomainId, DomainKeyId, ModuleId
 from keystead.primitives.digest import sha256
 from keystead.primitives.labels import Label
 
-RANDOM_KEY_BYTES: Final = 32
+TOKEN_ENCRYPTION_KEY_BYTES: Final = 32
 
 
 class MemberWrappedKey(msgspec.Struct, frozen=True, array_like=True):
@@ -87,7 +87,7 @@ def hash_token(encoded: bytes) -> bytes:
     return sha256(encoded)
 
 
-def build_package_info(domain: DomainId, version: int, recipient: ModuleId) -> bytes:
+def build_key_wrapping_hpke_info(domain: DomainId, version: int, recipient: ModuleId) -> bytes:
     """Return the HPKE ``info`` for encrypting, to one member, the random key that protects a token's domain keys.
 
     It binds the ciphertext to the domain, the version and the recipient.

@@ -11,7 +11,7 @@ import msgspec
 from msgspec import Meta
 
 from keystead.core.domain.change_request import OperatorSignature
-from keystead.core.domain.holders import build_holder
+from keystead.core.domain.holders import build_sealing_key_record
 from keystead.core.domain.quorum import QuorumRules, check_rules
 from keystead.core.domain.state import DomainSettings, DomainState, Member, MemberRole, Operator, Permission
 from keystead.core.encoding import Bytes16, Bytes32, DocumentCodec
@@ -96,7 +96,7 @@ def build_initial_state(genesis_body: bytes) -> DomainState:
         decoded.rules,
         domain_keys=(),
         parameters=decoded.parameters,
-        holders=tuple(build_holder(member, 0) for member in decoded.members),
+        holders=tuple(build_sealing_key_record(member, 0) for member in decoded.members),
     )
 
 
@@ -110,7 +110,7 @@ def sign_as_member(genesis_body: bytes, member: bytes, identity: IdentityKey) ->
     return MemberSignature(member, identity.sign(Label.GENESIS, genesis_body))
 
 
-def verify_operators(genesis_body: bytes, signatures: tuple[OperatorSignature, ...]) -> DomainState:
+def verify_operator_signatures(genesis_body: bytes, signatures: tuple[OperatorSignature, ...]) -> DomainState:
     """Verify that all operators signed the genesis body, and return the initial state; raises SignatureError."""
     state = build_initial_state(genesis_body)
     # No quorum rule is in force yet, so everyone must sign. This stops a founder from listing others under rules that
@@ -128,7 +128,7 @@ def verify_genesis(encoded: bytes) -> DomainState:
     Raises FormatError, SignatureError, UnsatisfiableRule.
     """
     genesis = CODEC.decode(encoded)
-    state = verify_operators(genesis.body, genesis.operators)
+    state = verify_operator_signatures(genesis.body, genesis.operators)
     if [signature.member for signature in genesis.members] != [member.id for member in state.members]:
         raise SignatureError("not all members signed the genesis")
     for member, signature in zip(state.members, genesis.members, strict=True):

@@ -12,7 +12,7 @@ from typing import Annotated, Final
 import msgspec
 from msgspec import Meta
 
-from keystead.core.domain.state import DomainKeyHolder, HolderStatus, Member, MemberRole, Version, derive_module_id
+from keystead.core.domain.state import Member, MemberRole, SealingKeyRecord, SealingKeyStatus, Version, derive_module_id
 from keystead.core.encoding import Bytes32, DocumentCodec
 from keystead.core.tokens.envelope import join_length_prefixed
 from keystead.errors import StateMismatch
@@ -41,7 +41,7 @@ CODEC: Final[DocumentCodec[DestructionAttestation]] = DocumentCodec(
 )
 
 
-def sign_attestation(domain: bytes, version: int, key: IdentityKey) -> DestructionAttestation:
+def sign_destruction_attestation(domain: bytes, version: int, key: IdentityKey) -> DestructionAttestation:
     """Sign a module's attestation that it has destroyed the sealing keys it replaced up to this domain version.
 
     The module must already have destroyed them.
@@ -51,7 +51,7 @@ def sign_attestation(domain: bytes, version: int, key: IdentityKey) -> Destructi
     return DestructionAttestation(domain, version, public.ed25519, public.mldsa65, signature)
 
 
-def verify_attestation(domain: bytes, encoded: bytes) -> tuple[ModuleId, int]:
+def verify_destruction_attestation(domain: bytes, encoded: bytes) -> tuple[ModuleId, int]:
     """Verify a key destruction attestation, and return the signing module and the domain version.
 
     Raises FormatError, SignatureError, StateMismatch.
@@ -82,26 +82,26 @@ class SealingKeyEvent(Enum):
     ATTESTED = "destruction recorded"
 
 
-TRANSITIONS: Final[Mapping[tuple[HolderStatus, SealingKeyEvent], HolderStatus]] = {
-    (HolderStatus.HOLDS, SealingKeyEvent.REPLACED): HolderStatus.RENEWED,
-    (HolderStatus.HOLDS, SealingKeyEvent.REPLACED_OFFLINE): HolderStatus.OUTSTANDING,
-    (HolderStatus.HOLDS, SealingKeyEvent.MEMBER_LEFT): HolderStatus.OUTSTANDING,
-    (HolderStatus.RENEWED, SealingKeyEvent.MEMBER_LEFT): HolderStatus.OUTSTANDING,
-    (HolderStatus.OUTSTANDING, SealingKeyEvent.ATTESTED): HolderStatus.DESTROYED,
+SEALING_KEY_TRANSITIONS: Final[Mapping[tuple[SealingKeyStatus, SealingKeyEvent], SealingKeyStatus]] = {
+    (SealingKeyStatus.HOLDS, SealingKeyEvent.REPLACED): SealingKeyStatus.RENEWED,
+    (SealingKeyStatus.HOLDS, SealingKeyEvent.REPLACED_OFFLINE): SealingKeyStatus.OUTSTANDING,
+    (SealingKeyStatus.HOLDS, SealingKeyEvent.MEMBER_LEFT): SealingKeyStatus.OUTSTANDING,
+    (SealingKeyStatus.RENEWED, SealingKeyEvent.MEMBER_LEFT): SealingKeyStatus.OUTSTANDING,
+    (SealingKeyStatus.OUTSTANDING, SealingKeyEvent.ATTESTED): SealingKeyStatus.DESTROYED,
 }
 """The next status of a sealing key, by its current status and the event."""
 
 
-def build_holder(member: Member, version: int) -> DomainKeyHolder:
+def build_sealing_key_record(member: Member, version: int) -> SealingKeyRecord:
     """Return the record of a member's sealing key, marked as in use from this domain version."""
-    return DomainKeyHolder(member.id, sha256(member.sealing), member.slot, version)
+    return SealingKeyRecord(member.id, sha256(member.sealing), member.slot, version)
 
 
-def add_holders(
-    holders: tuple[DomainKeyHolder, ...], members: Iterable[Member], version: int
-) -> tuple[DomainKeyHolder, ...]:
+def add_sealing_key_records(
+    holders: tuple[SealingKeyRecord, ...], members: Iterable[Member], version: int
+) -> tuple[SealingKeyRecord, ...]:
     """Add the members' sealing keys to the domain's key history; raises StateMismatch if one was used before."""
-    fresh = tuple(build_holder(member, version) for member in members)
+    fresh = tuple(build_sealing_key_record(member, version) for member in members)
     known = [holder.sealing for holder in (*holders, *fresh)]
     # Reusing a sealing key would keep old tokens readable after the key was reported as destroyed.
     if len(known) != len(set(known)):
@@ -109,7 +109,9 @@ def add_holders(
     return holders + fresh
 
 
-def renew_holder(holders: tuple[DomainKeyHolder, ...], member: Member, version: int) -> tuple[DomainKeyHolder, ...]:
+def record_sealing_key_replacement(
+    holders: tuple[SealingKeyRecord, ...], member: Member, version: int
+) -> tuple[SealingKeyRecord, ...]:
     """Record that the member has replaced its sealing key with the one in ``member``.
 
     An active member must install the new domain version, and destroys its old key when it does. A recovery member is
@@ -121,12 +123,12 @@ def renew_holder(holders: tuple[DomainKeyHolder, ...], member: Member, version: 
         _mark_sealing_key_out_of_use(holder, version, event) if _is_current_key(holder, member.id) else holder
         for holder in holders
     )
-    return add_holders(ended, (member,), version)
+    return add_sealing_key_records(ended, (member,), version)
 
 
 def record_member_departure(
-    holders: tuple[DomainKeyHolder, ...], module: ModuleId, version: int
-) -> tuple[DomainKeyHolder, ...]:
+    holders: tuple[SealingKeyRecord, ...], module: ModuleId, version: int
+) -> tuple[SealingKeyRecord, ...]:
     """Record that a member has left the domain, and that the destruction of its sealing key is unconfirmed.
 
     If the member's sealing key was replaced in the previous version, the destruction of the replaced key is unconfirmed
@@ -135,7 +137,7 @@ def record_member_departure(
     return tuple(_mark_member_left(holder, version) if holder.module == module else holder for holder in holders)
 
 
-def get_join_version(holders: tuple[DomainKeyHolder, ...], module: ModuleId) -> int:
+def get_join_version(holders: tuple[SealingKeyRecord, ...], module: ModuleId) -> int:
     """Return the version in which a member most recently joined the domain."""
     since = None
     for holder in reversed(holders):
@@ -146,13 +148,15 @@ def get_join_version(holders: tuple[DomainKeyHolder, ...], module: ModuleId) -> 
     return since
 
 
-def mark_destroyed(holders: tuple[DomainKeyHolder, ...], module: ModuleId, version: int) -> tuple[DomainKeyHolder, ...]:
+def mark_sealing_keys_destroyed(
+    holders: tuple[SealingKeyRecord, ...], module: ModuleId, version: int
+) -> tuple[SealingKeyRecord, ...]:
     """Record a module's statement that it destroyed all sealing keys that went out of use up to a version.
 
     Raises StateMismatch if none of the module's keys is waiting for such a confirmation.
     """
     settled = tuple(
-        _mark_holder_destroyed(holder) if holder.module == module and 0 < holder.until <= version else holder
+        _mark_sealing_key_destroyed(holder) if holder.module == module and 0 < holder.until <= version else holder
         for holder in holders
     )
     if settled == holders:
@@ -160,21 +164,23 @@ def mark_destroyed(holders: tuple[DomainKeyHolder, ...], module: ModuleId, versi
     return settled
 
 
-def _is_current_key(holder: DomainKeyHolder, module: ModuleId) -> bool:
+def _is_current_key(holder: SealingKeyRecord, module: ModuleId) -> bool:
     return holder.module == module and holder.until == 0
 
 
-def _mark_sealing_key_out_of_use(holder: DomainKeyHolder, version: int, event: SealingKeyEvent) -> DomainKeyHolder:
-    return msgspec.structs.replace(holder, until=version, fate=TRANSITIONS[holder.fate, event])
+def _mark_sealing_key_out_of_use(holder: SealingKeyRecord, version: int, event: SealingKeyEvent) -> SealingKeyRecord:
+    return msgspec.structs.replace(holder, until=version, fate=SEALING_KEY_TRANSITIONS[holder.fate, event])
 
 
-def _mark_member_left(holder: DomainKeyHolder, version: int) -> DomainKeyHolder:
+def _mark_member_left(holder: SealingKeyRecord, version: int) -> SealingKeyRecord:
     if holder.until == 0:
         return _mark_sealing_key_out_of_use(holder, version, SealingKeyEvent.MEMBER_LEFT)
-    if holder.fate is HolderStatus.RENEWED and holder.until == version - 1:
-        return msgspec.structs.replace(holder, fate=TRANSITIONS[holder.fate, SealingKeyEvent.MEMBER_LEFT])
+    if holder.fate is SealingKeyStatus.RENEWED and holder.until == version - 1:
+        return msgspec.structs.replace(holder, fate=SEALING_KEY_TRANSITIONS[holder.fate, SealingKeyEvent.MEMBER_LEFT])
     return holder
 
 
-def _mark_holder_destroyed(holder: DomainKeyHolder) -> DomainKeyHolder:
-    return msgspec.structs.replace(holder, fate=TRANSITIONS.get((holder.fate, SealingKeyEvent.ATTESTED), holder.fate))
+def _mark_sealing_key_destroyed(holder: SealingKeyRecord) -> SealingKeyRecord:
+    return msgspec.structs.replace(
+        holder, fate=SEALING_KEY_TRANSITIONS.get((holder.fate, SealingKeyEvent.ATTESTED), holder.fate)
+    )

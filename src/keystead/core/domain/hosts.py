@@ -21,8 +21,8 @@ HostPart: TypeAlias = Member | Operator
 _SERVICE_PERMISSIONS: Final = frozenset(
     {Permission.CARRY, Permission.SERVE, Permission.VOUCH, Permission.IDENTIFY, Permission.KMIP}
 )
-_MODULE_SUFFIX: Final = "-module-[0-9]+"
-_SERVICE_SUFFIX: Final = "-(coordinator|authentication|cryptography|storage|identity|kmip)"
+_MODULE_NAME_SUFFIX_PATTERN: Final = "-module-[0-9]+"
+_SERVICE_NAME_SUFFIX_PATTERN: Final = "-(coordinator|authentication|cryptography|storage|identity|kmip)"
 
 
 class HostHistory(msgspec.Struct, frozen=True):
@@ -38,7 +38,7 @@ class HostHistory(msgspec.Struct, frozen=True):
 EMPTY_HOST_HISTORY: Final = HostHistory()
 
 
-def collect_history(genesis: DomainState, changes: Iterable[DomainChange]) -> HostHistory:
+def build_host_history(genesis: DomainState, changes: Iterable[DomainChange]) -> HostHistory:
     """Return which modules and services founded the domain, and with which host each later one joined."""
     joined_with: dict[bytes, bytes] = {}
     for change in changes:
@@ -61,7 +61,7 @@ def assign_to_hosts(state: DomainState, history: HostHistory) -> dict[str, list[
     for part in _list_modules_and_services(state):
         arrived_with = founding_link if part.id in history.founding_parts else history.joined_with.get(part.id)
         owners = [link for link in links if link.id == arrived_with]
-        owners = owners or [link for link in links if _is_named_after_host(part, link.name)]
+        owners = owners or [link for link in links if _has_host_name_prefix(part, link.name)]
         if owners:
             name = owners[0].name
             hosts.setdefault(name, [link for link in links if link.name == name]).append(part)
@@ -90,6 +90,6 @@ def _find_link_of_first_host(links: Iterable[Operator], history: HostHistory) ->
     return next(iter(candidates)) if len(candidates) == 1 else None
 
 
-def _is_named_after_host(part: HostPart, host: str) -> bool:
-    suffix = _MODULE_SUFFIX if isinstance(part, Member) else _SERVICE_SUFFIX
+def _has_host_name_prefix(part: HostPart, host: str) -> bool:
+    suffix = _MODULE_NAME_SUFFIX_PATTERN if isinstance(part, Member) else _SERVICE_NAME_SUFFIX_PATTERN
     return re.fullmatch(re.escape(host) + suffix, part.name) is not None

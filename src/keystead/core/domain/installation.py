@@ -149,7 +149,7 @@ class TokenRepository(Protocol):
         can be accepted later, but not the reverse.
         """
 
-    async def save_promise(self, token: bytes, member: ModuleId, promise: bytes) -> None:
+    async def save_install_promise(self, token: bytes, member: ModuleId, promise: bytes) -> None:
         """Store a member's promise to install an accepted domain token; idempotent."""
 
     async def save_installation(self, token: bytes, member: ModuleId, now: int) -> None:
@@ -158,13 +158,13 @@ class TokenRepository(Protocol):
     async def set_stage(self, token: bytes, stage: InstallationStage) -> None:
         """Store the stage of an accepted token. INSTALLED is final."""
 
-    async def save_abandonment(self, token: bytes, approved: bytes) -> None:
+    async def save_abandonment_request(self, token: bytes, approved: bytes) -> None:
         """Store a request to abandon an accepted token, and change the token's stage.
 
         Deletes the confirmations that modules signed for any other request to abandon this token.
         """
 
-    async def save_release(self, token: bytes, member: ModuleId, release: bytes) -> None:
+    async def save_abandon_confirmation(self, token: bytes, member: ModuleId, release: bytes) -> None:
         """Store a module's signed statement that it will not install a domain token; idempotent."""
 
     async def mark_abandoned(self, token: bytes) -> None:

@@ -19,7 +19,7 @@ from keystead.primitives.labels import Label
 from keystead.primitives.signatures import IdentityKey, verify
 
 
-class SealingKeyOffer(msgspec.Struct, frozen=True, array_like=True):
+class ProposedSealingKey(msgspec.Struct, frozen=True, array_like=True):
     """A member's signed offer of a new sealing key for one change of one state."""
 
     domain: Bytes32
@@ -38,10 +38,10 @@ class SealingKeyOffer(msgspec.Struct, frozen=True, array_like=True):
         check_sealing_key(self.sealing, self.slot)
 
 
-CODEC: Final[DocumentCodec[SealingKeyOffer]] = DocumentCodec(SealingKeyOffer, "keystead offer", 1)
+CODEC: Final[DocumentCodec[ProposedSealingKey]] = DocumentCodec(ProposedSealingKey, "keystead offer", 1)
 
 
-def sign_offer(
+def sign_proposed_sealing_key(
     domain: bytes,
     predecessor: bytes,
     dropping: bytes,
@@ -50,13 +50,13 @@ def sign_offer(
     slot: RootSecretStorageKind,
     member: ModuleId,
     key: IdentityKey,
-) -> SealingKeyOffer:
+) -> ProposedSealingKey:
     """Sign the new sealing key that a member proposes. The caller must have stored the private key durably."""
-    unsigned = SealingKeyOffer(domain, predecessor, dropping, number, member, sealing, slot, b"")
+    unsigned = ProposedSealingKey(domain, predecessor, dropping, number, member, sealing, slot, b"")
     return msgspec.structs.replace(unsigned, signature=key.sign(Label.OFFER, _build_signed_content(unsigned)))
 
 
-def apply_offer(state: DomainState, predecessor: bytes, dropping: bytes, encoded: bytes) -> Member:
+def apply_proposed_sealing_key(state: DomainState, predecessor: bytes, dropping: bytes, encoded: bytes) -> Member:
     """Verify the new sealing key that a member proposed, and return the member with that key.
 
     The member's kind of root secret storage is updated too. Raises FormatError and SignatureError. Raises StateMismatch
@@ -75,12 +75,12 @@ def apply_offer(state: DomainState, predecessor: bytes, dropping: bytes, encoded
     renewed = msgspec.structs.replace(member, sealing=offer.sealing, slot=offer.slot)
     # Operators approved the RSA key in the member's HSM. A compromised module could offer an RSA key that is not in an
     # HSM, and use it to extract the domain keys (M37).
-    if renewed.device_key != member.device_key:
+    if renewed.hsm_rsa_modulus != member.hsm_rsa_modulus:
         raise StateMismatch("a new sealing key must keep the RSA key of the member's HSM")
     return renewed
 
 
-def _build_signed_content(offer: SealingKeyOffer) -> bytes:
+def _build_signed_content(offer: ProposedSealingKey) -> bytes:
     number = offer.number.to_bytes(8, "big")
     return join_length_prefixed(
         offer.domain, offer.predecessor, offer.dropping, number, offer.member, offer.sealing, bytes((offer.slot,))

@@ -13,7 +13,7 @@ import msgspec
 
 from keystead.core.domain.change_request import RecoverDomain, RemoveHost, RemoveMember
 from keystead.core.domain.state import DomainState
-from keystead.core.domain.succession import VerifiedSuccessorToken
+from keystead.core.domain.succession import VerifiedNextToken
 from keystead.core.encoding import Bytes16, Bytes32, DocumentCodec
 from keystead.core.tokens.envelope import join_length_prefixed
 from keystead.errors import PromiseMissing
@@ -22,7 +22,7 @@ from keystead.primitives.labels import Label
 from keystead.primitives.signatures import IdentityKey, verify
 
 
-class Promise(msgspec.Struct, frozen=True, array_like=True):
+class InstallPromise(msgspec.Struct, frozen=True, array_like=True):
     """A member's signed commitment to install this successor of this predecessor, and no other."""
 
     domain: Bytes32
@@ -32,18 +32,20 @@ class Promise(msgspec.Struct, frozen=True, array_like=True):
     signature: bytes
 
 
-CODEC: Final[DocumentCodec[Promise]] = DocumentCodec(Promise, "keystead promise", 1)
+CODEC: Final[DocumentCodec[InstallPromise]] = DocumentCodec(InstallPromise, "keystead promise", 1)
 
 
-def sign_promise(
+def sign_install_promise(
     domain: bytes, predecessor: bytes, successor: bytes, member: ModuleId, identity: IdentityKey
-) -> Promise:
+) -> InstallPromise:
     """Sign a member's promise to install a domain token. The promise must be stored durably before it is sent."""
     content = _build_signed_content(domain, predecessor, successor, member)
-    return Promise(domain, predecessor, successor, member, identity.sign(Label.PROMISE, content))
+    return InstallPromise(domain, predecessor, successor, member, identity.sign(Label.PROMISE, content))
 
 
-def get_members_that_must_promise(predecessor: DomainState, successor: VerifiedSuccessorToken) -> frozenset[ModuleId]:
+def get_members_that_must_promise_install(
+    predecessor: DomainState, successor: VerifiedNextToken
+) -> frozenset[ModuleId]:
     """Return the members that must promise to install the next domain token, and no competing one.
 
     These are the members that stay active, if they are a majority of the active members. Otherwise they are all active
@@ -57,25 +59,25 @@ def get_members_that_must_promise(predecessor: DomainState, successor: VerifiedS
     return (predecessor.active_member_ids | remaining) - _get_lost_members(predecessor, successor)
 
 
-def _get_lost_members(predecessor: DomainState, successor: VerifiedSuccessorToken) -> frozenset[ModuleId]:
+def _get_lost_members(predecessor: DomainState, successor: VerifiedNextToken) -> frozenset[ModuleId]:
     change = successor.request.change
     if isinstance(change, RecoverDomain) or (isinstance(change, RemoveMember | RemoveHost) and change.lost):
         return frozenset(predecessor.members_by_id.keys() - successor.state.members_by_id.keys())
     return frozenset()
 
 
-def require_promises(
-    predecessor: DomainState, predecessor_hash: bytes, successor: VerifiedSuccessorToken, encoded: Iterable[bytes]
+def require_install_promises(
+    predecessor: DomainState, predecessor_hash: bytes, successor: VerifiedNextToken, encoded: Iterable[bytes]
 ) -> None:
     """Verify the required members' promises to install a token; raises FormatError, SignatureError, PromiseMissing."""
-    missing = set(get_members_that_must_promise(predecessor, successor))
+    missing = set(get_members_that_must_promise_install(predecessor, successor))
     for document in encoded:
-        missing.discard(verify_promise(predecessor, predecessor_hash, successor.hash, document))
+        missing.discard(verify_install_promise(predecessor, predecessor_hash, successor.hash, document))
     if missing:
         raise PromiseMissing(f"{len(missing)} required promises for this successor are missing")
 
 
-def verify_promise(
+def verify_install_promise(
     predecessor: DomainState, predecessor_hash: bytes, successor_hash: bytes, encoded: bytes
 ) -> ModuleId:
     """Verify a member's signed promise to install this domain token and no other; return the member's id.

@@ -46,7 +46,7 @@ class RequestKind(IntEnum):
     REMOVE_HOST = 18
 
 
-ROUTINE_REQUEST_KINDS: Final = frozenset(
+KEY_ROTATION_REQUEST_KINDS: Final = frozenset(
     {RequestKind.ADD_DOMAIN_KEY, RequestKind.RETIRE_DOMAIN_KEY, RequestKind.REINSTATE_DOMAIN_KEY}
 )
 """Kinds of requests that can have their own quorum rule. The default (constitutional) rule applies to all others."""
@@ -69,7 +69,7 @@ class RuleThreshold(msgspec.Struct, frozen=True, array_like=True, tag=2):
 Rule = OperatorThreshold | RuleThreshold
 
 
-class RoutineRequestRule(msgspec.Struct, frozen=True, array_like=True):
+class KeyRotationQuorumRule(msgspec.Struct, frozen=True, array_like=True):
     """The quorum rule for one kind of request that a domain key rotation makes."""
 
     kind: RequestKind
@@ -80,7 +80,7 @@ class QuorumRules(msgspec.Struct, frozen=True, array_like=True):
     """The quorum rules of a domain."""
 
     constitutional: Rule
-    routine: tuple[RoutineRequestRule, ...] = ()
+    routine: tuple[KeyRotationQuorumRule, ...] = ()
     """Sorted by kind, without duplicates. The ``constitutional`` rule applies to kinds that are not listed."""
 
     def get_rule(self, kind: RequestKind) -> Rule:
@@ -104,7 +104,7 @@ def check_rules(rules: QuorumRules, governors: AbstractSet[OperatorId]) -> None:
     _check_structure(rules.constitutional, governors)
     kinds = [routine_rule.kind for routine_rule in rules.routine]
     # Stops a weak rule for adding members or changing rules, through which a minority (T7) could take over.
-    if kinds != sorted(set(kinds)) or not ROUTINE_REQUEST_KINDS.issuperset(kinds):
+    if kinds != sorted(set(kinds)) or not KEY_ROTATION_REQUEST_KINDS.issuperset(kinds):
         raise UnsatisfiableRule(
             "only the routine requests that add, retire or reinstate a domain key can have their own quorum rule, "
             "and at most one each"

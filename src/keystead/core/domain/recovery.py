@@ -27,6 +27,6 @@ def plan_next_change(
         return RecoverDomain((active,))
     parties = {party.id: party for party in placement.parties}
     for module in lacking:
-        attributes = {*placement.required_of_modules, *placement.by_party.get(module.id, ())}
+        attributes = {*placement.required_of_modules, *placement.attributes_by_id.get(module.id, ())}
         parties[module.id] = PlacementAttributes(module.id, tuple(sorted(attributes)))
     return ChangePlacement(replace(placement, parties=tuple([parties[party] for party in sorted(parties)])))

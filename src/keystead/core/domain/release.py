@@ -15,10 +15,10 @@ from typing import Final
 
 import msgspec
 
-from keystead.core.domain.change_request import APPROVED_CODEC, AbandonToken
-from keystead.core.domain.promise import get_members_that_must_promise
+from keystead.core.domain.change_request import APPROVED_REQUEST_CODEC, AbandonToken
+from keystead.core.domain.promise import get_members_that_must_promise_install
 from keystead.core.domain.state import DomainState, Member
-from keystead.core.domain.succession import VerifiedSuccessorToken, verify_approved_change, verify_successor
+from keystead.core.domain.succession import VerifiedNextToken, verify_approved_change, verify_next_token
 from keystead.core.encoding import Bytes16, Bytes32, DocumentCodec
 from keystead.core.tokens.envelope import join_length_prefixed
 from keystead.errors import Abandoned, NotAMember, PromiseBroken, StateMismatch
@@ -36,7 +36,7 @@ class AbandonTokenDecision(msgspec.Struct, frozen=True, array_like=True):
     request: Bytes32
 
 
-class PromiseReleaseStatement(msgspec.Struct, frozen=True, array_like=True):
+class AbandonConfirmation(msgspec.Struct, frozen=True, array_like=True):
     """A module's signed statement that it has not installed this successor, and will neither promise nor install it.
 
     The one exception: the module still installs the successor if another module proves that it has already installed
@@ -63,7 +63,7 @@ class AbandonmentProof(msgspec.Struct, frozen=True, array_like=True):
     """The modules' signed statements, in response to this request, that they will not install the token."""
 
 
-CODEC: Final[DocumentCodec[PromiseReleaseStatement]] = DocumentCodec(PromiseReleaseStatement, "keystead release", 1)
+CODEC: Final[DocumentCodec[AbandonConfirmation]] = DocumentCodec(AbandonConfirmation, "keystead release", 1)
 
 
 def verify_abandonment_request(
@@ -71,10 +71,12 @@ def verify_abandonment_request(
 ) -> AbandonTokenDecision:
     """Verify a quorum's request to abandon a token, and return it. Raises as ``verify_approved_change`` does."""
     abandonment = verify_approved_change(state, state_hash, encoded, now, AbandonToken)
-    return AbandonTokenDecision(abandonment.successor, abandonment.lost, sha256(APPROVED_CODEC.decode(encoded).request))
+    return AbandonTokenDecision(
+        abandonment.successor, abandonment.lost, sha256(APPROVED_REQUEST_CODEC.decode(encoded).request)
+    )
 
 
-def sign_release(
+def sign_abandon_confirmation(
     domain: bytes,
     predecessor: bytes,
     abandonment: AbandonTokenDecision,
@@ -82,16 +84,16 @@ def sign_release(
     key: IdentityKey,
     *,
     had_promised: bool,
-) -> PromiseReleaseStatement:
+) -> AbandonConfirmation:
     """Sign a module's confirmation that it will not install an abandoned domain token.
 
     The confirmation must be stored durably before it is sent.
     """
-    unsigned = PromiseReleaseStatement(domain, predecessor, abandonment, had_promised, module, b"")
+    unsigned = AbandonConfirmation(domain, predecessor, abandonment, had_promised, module, b"")
     return msgspec.structs.replace(unsigned, signature=key.sign(Label.RELEASE, _build_signed_content(unsigned)))
 
 
-def verify_release(
+def verify_abandon_confirmation(
     state: DomainState, state_hash: bytes, abandonment: AbandonTokenDecision, releaser: Member, encoded: bytes
 ) -> bool:
     """Verify a module's confirmation that it will not install an abandoned domain token.
@@ -107,7 +109,7 @@ def verify_release(
     return release.had_promised
 
 
-def read_release_author_id(encoded: bytes) -> ModuleId:
+def read_abandon_confirmation_signer(encoded: bytes) -> ModuleId:
     """Return the id of the module that an encoded AbandonConfirmation names as its signer.
 
     The signature is not verified. Raises FormatError.
@@ -115,12 +117,14 @@ def read_release_author_id(encoded: bytes) -> ModuleId:
     return ModuleId(CODEC.decode(encoded).module)
 
 
-def get_possible_installers(predecessor: DomainState, successor: VerifiedSuccessorToken) -> dict[ModuleId, Member]:
+def get_modules_that_could_install(predecessor: DomainState, successor: VerifiedNextToken) -> dict[ModuleId, Member]:
     """Return the modules that could install the next domain token: the members before and after the change."""
     return {**predecessor.members_by_id, **successor.state.members_by_id}
 
 
-def get_members_that_must_release(predecessor: DomainState, successor: VerifiedSuccessorToken) -> frozenset[ModuleId]:
+def get_members_that_must_confirm_abandon(
+    predecessor: DomainState, successor: VerifiedNextToken
+) -> frozenset[ModuleId]:
     """Return the modules that must agree to abandon a domain token that all members have promised to install.
 
     These are the active members before and after the change. Recovery members are not needed, because they install a
@@ -131,7 +135,7 @@ def get_members_that_must_release(predecessor: DomainState, successor: VerifiedS
 
 def is_abandoned(
     predecessor: DomainState,
-    successor: VerifiedSuccessorToken,
+    successor: VerifiedNextToken,
     abandonment: AbandonTokenDecision,
     had_promised: dict[ModuleId, bool],
 ) -> bool:
@@ -142,9 +146,11 @@ def is_abandoned(
     member that never promised. Otherwise all of ``get_members_that_must_confirm_abandon`` must confirm, except those
     declared lost.
     """
-    if any(had_promised.get(module) is False for module in get_members_that_must_promise(predecessor, successor)):
+    if any(
+        had_promised.get(module) is False for module in get_members_that_must_promise_install(predecessor, successor)
+    ):
         return True
-    return get_members_that_must_release(predecessor, successor) <= had_promised.keys() | set(
+    return get_members_that_must_confirm_abandon(predecessor, successor) <= had_promised.keys() | set(
         map(ModuleId, abandonment.lost)
     )
 
@@ -155,7 +161,7 @@ def require_abandoned(state: DomainState, state_hash: bytes, abandonment_proof: 
     Raises PromiseBroken if the proof is incomplete, and the errors of ``succession.verify_next_token``,
     ``verify_abandonment_request`` and ``verify_abandon_confirmation``.
     """
-    successor = verify_successor(state, state_hash, abandonment_proof.token, None)
+    successor = verify_next_token(state, state_hash, abandonment_proof.token, None)
     abandonment = verify_abandonment_request(state, state_hash, abandonment_proof.approved, None)
     if abandonment.successor != successor.hash:
         raise StateMismatch(
@@ -165,33 +171,33 @@ def require_abandoned(state: DomainState, state_hash: bytes, abandonment_proof: 
         state,
         successor,
         abandonment,
-        _verify_releases(state, state_hash, successor, abandonment, abandonment_proof.releases),
+        _verify_abandon_confirmations(state, state_hash, successor, abandonment, abandonment_proof.releases),
     ):
         raise PromiseBroken("too few modules have confirmed that they will not install the abandoned domain token")
     return successor.hash
 
 
-def _verify_releases(
+def _verify_abandon_confirmations(
     state: DomainState,
     state_hash: bytes,
-    successor: VerifiedSuccessorToken,
+    successor: VerifiedNextToken,
     abandonment: AbandonTokenDecision,
     releases: Iterable[bytes],
 ) -> dict[ModuleId, bool]:
-    installers = get_possible_installers(state, successor)
+    installers = get_modules_that_could_install(state, successor)
     had_promised = {}
     for encoded in releases:
-        releaser = installers.get(read_release_author_id(encoded))
+        releaser = installers.get(read_abandon_confirmation_signer(encoded))
         if releaser is None:
             raise StateMismatch(
                 "the abandonment of the domain token was confirmed by a module that is not a member "
                 "before or after that token"
             )
-        had_promised[releaser.id] = verify_release(state, state_hash, abandonment, releaser, encoded)
+        had_promised[releaser.id] = verify_abandon_confirmation(state, state_hash, abandonment, releaser, encoded)
     return had_promised
 
 
-def _build_signed_content(release: PromiseReleaseStatement) -> bytes:
+def _build_signed_content(release: AbandonConfirmation) -> bytes:
     abandonment = release.abandonment
     lost = join_length_prefixed(*abandonment.lost)
     return join_length_prefixed(
@@ -205,7 +211,7 @@ def _build_signed_content(release: PromiseReleaseStatement) -> bytes:
     )
 
 
-class InstallationStatement(msgspec.Struct, frozen=True, array_like=True):
+class InstallConfirmation(msgspec.Struct, frozen=True, array_like=True):
     """A module's signed statement that it has installed this token."""
 
     domain: Bytes32
@@ -214,27 +220,25 @@ class InstallationStatement(msgspec.Struct, frozen=True, array_like=True):
     signature: bytes
 
 
-INSTALLATION_STATEMENT_CODEC: Final[DocumentCodec[InstallationStatement]] = DocumentCodec(
-    InstallationStatement, "keystead followed token", 1
+INSTALL_CONFIRMATION_CODEC: Final[DocumentCodec[InstallConfirmation]] = DocumentCodec(
+    InstallConfirmation, "keystead followed token", 1
 )
 
 
-def sign_installation_statement(
-    domain: bytes, token: bytes, member: ModuleId, key: IdentityKey
-) -> InstallationStatement:
+def sign_install_confirmation(domain: bytes, token: bytes, member: ModuleId, key: IdentityKey) -> InstallConfirmation:
     """Sign a member's confirmation that it has installed the domain token with the hash ``token``."""
-    return InstallationStatement(
+    return InstallConfirmation(
         domain, token, member, key.sign(Label.FOLLOWED, join_length_prefixed(domain, token, member))
     )
 
 
-def verify_installation_statement(state: DomainState, token: bytes, encoded: bytes) -> Member:
+def verify_install_confirmation(state: DomainState, token: bytes, encoded: bytes) -> Member:
     """Verify a member's signed confirmation that it installed this domain token, and return the member.
 
     The token can then no longer be abandoned, unless a quorum declares that member lost. Raises NotAMember,
     FormatError, SignatureError.
     """
-    statement = INSTALLATION_STATEMENT_CODEC.decode(encoded)
+    statement = INSTALL_CONFIRMATION_CODEC.decode(encoded)
     member = state.find_member(ModuleId(statement.member))
     if member is None or (statement.domain, statement.token) != (state.domain, token):
         raise NotAMember("the statement is for another token, or not from a member")
@@ -242,16 +246,16 @@ def verify_installation_statement(state: DomainState, token: bytes, encoded: byt
     return member
 
 
-def require_installation_statement(
-    predecessor: DomainState, successor: VerifiedSuccessorToken, lost: AbstractSet[bytes], encoded: bytes
+def require_install_confirmation(
+    predecessor: DomainState, successor: VerifiedNextToken, lost: AbstractSet[bytes], encoded: bytes
 ) -> None:
     """Verify a module's signed statement that it has installed this domain token.
 
     Raises FormatError, SignatureError, and Abandoned if the statement is for another token, or from a module that was
     declared lost or could not install the token.
     """
-    statement = INSTALLATION_STATEMENT_CODEC.decode(encoded)
-    member = get_possible_installers(predecessor, successor).get(ModuleId(statement.member))
+    statement = INSTALL_CONFIRMATION_CODEC.decode(encoded)
+    member = get_modules_that_could_install(predecessor, successor).get(ModuleId(statement.member))
     expected = (predecessor.domain, successor.hash)
     # A member that was declared lost must not be able to revive a token that the others have replaced.
     if member is None or member.id in lost or (statement.domain, statement.token) != expected:

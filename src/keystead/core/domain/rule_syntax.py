@@ -21,7 +21,7 @@ from keystead.identifiers import OperatorId
 _TOKEN_PATTERN: Final = re.compile(r"\s*([(),;]|[^\s(),;]+)")
 _MIN_ID_PREFIX_DIGITS: Final = 8
 _MAX_NESTING_DEPTH: Final = 16
-_VALID_QUORUM_COUNT_STRINGS: Final = tuple(map(str, range(1, 65)))
+_VALID_THRESHOLD_STRINGS: Final = tuple(map(str, range(1, 65)))
 
 
 def format_rule(rule: Rule, state: DomainState) -> str:
@@ -134,7 +134,7 @@ class _RuleParser:
 
     def _parse_count(self) -> int:
         word = self._next_token()
-        if word not in _VALID_QUORUM_COUNT_STRINGS:
+        if word not in _VALID_THRESHOLD_STRINGS:
             raise FormatError(
                 f"{word!r} is not a number from 1 to 64: a group starts with the number of required signatures"
             )

@@ -109,12 +109,12 @@ class Member(msgspec.Struct, frozen=True, array_like=True, dict=True):
         return IdentityPublicKey(ed25519=self.ed25519, mldsa65=self.mldsa65)
 
     @property
-    def hybrid_key(self) -> bytes:
+    def hpke_public_key(self) -> bytes:
         """The HPKE public key."""
         return self.sealing[: hpke.PUBLIC_KEY_BYTES]
 
     @property
-    def device_key(self) -> bytes:
+    def hsm_rsa_modulus(self) -> bytes:
         """The modulus of the RSA key of the HSM that holds the member's domain keys; empty without one."""
         return self.sealing[hpke.PUBLIC_KEY_BYTES :]
 
@@ -183,7 +183,7 @@ class DroppedKey(msgspec.Struct, frozen=True, array_like=True):
 
 
 @unique
-class HolderStatus(IntEnum):
+class SealingKeyStatus(IntEnum):
     """The status of the private part of a sealing key. Numbers are never reused."""
 
     HOLDS = 1
@@ -196,7 +196,7 @@ class HolderStatus(IntEnum):
     """The module attested its destruction, and a quorum recorded that."""
 
 
-class DomainKeyHolder(msgspec.Struct, frozen=True, array_like=True):
+class SealingKeyRecord(msgspec.Struct, frozen=True, array_like=True):
     """A module's sealing key that could decrypt the domain keys of versions ``since`` to ``until`` (exclusive)."""
 
     module: Bytes16
@@ -206,7 +206,7 @@ class DomainKeyHolder(msgspec.Struct, frozen=True, array_like=True):
     since: Version
     until: Version = 0
     """0 while it is in use."""
-    fate: HolderStatus = HolderStatus.HOLDS
+    fate: SealingKeyStatus = SealingKeyStatus.HOLDS
 
 
 class DomainSettings(msgspec.Struct, frozen=True, array_like=True):
@@ -233,7 +233,7 @@ class DomainState(msgspec.Struct, frozen=True, array_like=True, dict=True):
     parameters: DomainSettings = DomainSettings()
     dropped: tuple[DroppedKey, ...] = ()
     """In the order in which they were dropped."""
-    holders: tuple[DomainKeyHolder, ...] = ()
+    holders: tuple[SealingKeyRecord, ...] = ()
     """Every sealing key to which the domain keys in a token were ever encrypted, oldest first."""
     placement: Placement = Placement()
     """The encoding omits this field while it is empty (``trim_state_fields``)."""
@@ -273,7 +273,7 @@ class DomainState(msgspec.Struct, frozen=True, array_like=True, dict=True):
         """Return the operator with this id, or None."""
         return self.operators_by_id.get(operator)
 
-    def require_govern_or_carry(self, operator: OperatorId, who: str) -> Operator:
+    def require_approver_or_submitter(self, operator: OperatorId, who: str) -> Operator:
         """Return the operator if it may approve or deliver domain changes; raises UnknownOperator, NotPermitted.
 
         ``who`` names the operator in the error message.
@@ -302,7 +302,7 @@ class DomainState(msgspec.Struct, frozen=True, array_like=True, dict=True):
         """Return the domain key with this id, or None."""
         return next((entry for entry in self.domain_keys if entry.id == key), None)
 
-    def list_holders(self, key: DomainKeyId) -> tuple[DomainKeyHolder, ...]:
+    def list_sealing_keys_for_domain_key(self, key: DomainKeyId) -> tuple[SealingKeyRecord, ...]:
         """Return every module public key that this domain key was ever encrypted to, including destroyed ones."""
         lifetimes = [(entry.added_version, entry.dropped_version) for entry in self.dropped if entry.id == key]
         lifetimes += [(entry.added_version, self.version + 1) for entry in self.domain_keys if entry.id == key]

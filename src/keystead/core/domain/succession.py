@@ -31,7 +31,7 @@ from keystead.primitives.signatures import verify
 C = TypeVar("C", change_request.AbandonToken, change_request.DiscardDamagedKeys)
 
 
-class VerifiedSuccessorToken(msgspec.Struct, frozen=True, kw_only=True):
+class VerifiedNextToken(msgspec.Struct, frozen=True, kw_only=True):
     """A token that was verified against its predecessor. Only ``verify_next_token`` creates it."""
 
     state: DomainState
@@ -86,7 +86,7 @@ def verify_approved_change(
 
     Raises StateMismatch if the change is not of the type ``kind``, and the errors of ``verify_request``.
     """
-    request = verify_request(predecessor, predecessor_hash, change_request.APPROVED_CODEC.decode(encoded), now)
+    request = verify_request(predecessor, predecessor_hash, change_request.APPROVED_REQUEST_CODEC.decode(encoded), now)
     if not isinstance(request.change, kind):
         raise errors.StateMismatch(
             "the approved request is for a different kind of change than this operation performs"
@@ -102,13 +102,13 @@ def verify_signers(state: DomainState, approved: change_request.ApprovedRequest)
     """
     signers: set[OperatorId] = set()
     for signature in approved.signatures:
-        operator = _require_governing_operator(state, OperatorId(signature.operator))
+        operator = _require_authorized_signer(state, OperatorId(signature.operator))
         verify_sshsig(operator.public, change_request.SSHSIG_NAMESPACE, approved.request, signature.signature)
         signers.add(operator.id)
     return frozenset(signers)
 
 
-def _require_governing_operator(state: DomainState, signer: OperatorId) -> Operator:
+def _require_authorized_signer(state: DomainState, signer: OperatorId) -> Operator:
     if signer in state.removed_operators:
         raise errors.RemovedOperator("a signer of the request was removed from the domain")
     operator = state.find_operator(signer)
@@ -120,9 +120,9 @@ def _require_governing_operator(state: DomainState, signer: OperatorId) -> Opera
     return operator
 
 
-def verify_successor(
+def verify_next_token(
     predecessor: DomainState, predecessor_hash: bytes, encoded: bytes, now: int | None
-) -> VerifiedSuccessorToken:
+) -> VerifiedNextToken:
     """Verify that a domain token is a valid next version of the state ``predecessor``.
 
     ``now`` has the same meaning as in ``verify_request``. Raises FormatError, WrongDomain, WrongVersion,
@@ -149,13 +149,13 @@ def verify_successor(
     )
     request = verify_request(predecessor, predecessor_hash, body.approved, now)
     _check_state(predecessor, request, body)
-    require_successor_quorum(proposed, request, body.approved)
-    return VerifiedSuccessorToken(
+    require_quorum_under_new_rules(proposed, request, body.approved)
+    return VerifiedNextToken(
         state=proposed, body=body, hash=domain_token.hash_token(encoded), encoded=encoded, request=request
     )
 
 
-def require_successor_quorum(
+def require_quorum_under_new_rules(
     proposed: DomainState, request: change_request.ChangeRequest, approved: change_request.ApprovedRequest
 ) -> None:
     """Check that a change of rules or operators also has a quorum under the new rules; raises QuorumNotMet."""

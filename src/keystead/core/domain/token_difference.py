@@ -13,7 +13,7 @@ from keystead.core.domain.change_request import ApprovedRequest
 from keystead.core.domain.changes import derive_domain_key_id
 from keystead.core.domain.domain_token import DomainToken, MemberWrappedKey, SealedDomainKey, TokenBody
 from keystead.core.domain.state import DomainState
-from keystead.core.domain.succession import VerifiedSuccessorToken, apply_request
+from keystead.core.domain.succession import VerifiedNextToken, apply_request
 from keystead.core.encoding import Bytes16, Bytes32, DocumentCodec
 from keystead.errors import WrongPredecessor
 
@@ -21,7 +21,7 @@ _DOCUMENT_PURPOSE_LABEL: Final = "keystead token difference"
 _ENCODED_PREFIX: Final = b"\x8a" + cbor2.dumps(_DOCUMENT_PURPOSE_LABEL)
 
 
-class TokenDifference(msgspec.Struct, frozen=True, array_like=True):
+class TokenDelta(msgspec.Struct, frozen=True, array_like=True):
     """The parts of a token that cannot be recomputed from the previous state."""
 
     predecessor: Bytes32
@@ -36,17 +36,17 @@ class TokenDifference(msgspec.Struct, frozen=True, array_like=True):
     signature: bytes
 
 
-CODEC: Final[DocumentCodec[TokenDifference]] = DocumentCodec(TokenDifference, _DOCUMENT_PURPOSE_LABEL, 1)
+CODEC: Final[DocumentCodec[TokenDelta]] = DocumentCodec(TokenDelta, _DOCUMENT_PURPOSE_LABEL, 1)
 
 
-def encode_difference(successor: VerifiedSuccessorToken) -> bytes:
+def encode_token_delta(successor: VerifiedNextToken) -> bytes:
     """Encode a domain token as a delta from the previous token."""
     body, token = successor.body, domain_token.CODEC.decode(successor.encoded)
     added = next(
         (entry.commitment for entry in body.state.domain_keys if entry.added_version == body.state.version), b""
     )
     return CODEC.encode(
-        TokenDifference(
+        TokenDelta(
             body.predecessor,
             body.approved,
             body.issuer,

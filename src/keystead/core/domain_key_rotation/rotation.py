@@ -123,7 +123,7 @@ class Rotation(msgspec.Struct, frozen=True, kw_only=True):
     """Increases with every stored change, except changes of ``rewrapped`` and ``last_rewrap``."""
 
     @property
-    def is_open(self) -> bool:
+    def is_unfinished(self) -> bool:
         """Whether the rotation is unfinished."""
         return self.stage not in FINAL_STAGES
 
@@ -143,7 +143,7 @@ class RotationLimits(msgspec.Struct, frozen=True):
     operations: int = 0
     """Maximum number of operations under the newest domain key, by all members."""
 
-    def get_due_cause(self, age: int, operations: int) -> RotationCause | None:
+    def get_reason_to_rotate(self, age: int, operations: int) -> RotationCause | None:
         """Return which limit, age or number of operations, makes a rotation due; None if neither is reached."""
         if 0 < self.age <= age:
             return RotationCause.AGE
@@ -176,7 +176,7 @@ def _detect_event_after_rewrap(stage: RotationStage, retired: list[bool]) -> Rot
     return None if all(retired) else RotationEvent.OLD_KEYS_REINSTATED
 
 
-def list_drop_blockers(
+def list_reasons_to_keep_old_keys(
     rotation: Rotation,
     state: DomainState,
     live: int,

@@ -17,7 +17,7 @@ from keystead.core.identities.session import format_iso_time
 from keystead.core.identities.splice import find_splice
 from keystead.core.identities.store import IdentityStore
 
-CHANGE_DETAIL_KEY: Final = "change"
+AUDIT_DETAIL_KEY_FOR_CHANGES: Final = "change"
 AUDITED_FIELDS: Final[Mapping[type[Struct], Mapping[str, str]]] = MappingProxyType(
     {
         IdentityStore: {
@@ -88,7 +88,7 @@ def _describe_entries(before: Mapping[str, T], after: Mapping[str, T]) -> Iterat
     for unique_id in {**before, **after}:
         old, new = before.get(unique_id), after.get(unique_id)
         if new is None and old is not None:
-            yield old.arn, {CHANGE_DETAIL_KEY: _DELETED_LABEL}
+            yield old.arn, {AUDIT_DETAIL_KEY_FOR_CHANGES: _DELETED_LABEL}
         elif new is not None and new != old:
             former_arn = {} if old is None or old.arn == new.arn else {"formerArn": old.arn}
             yield new.arn, _describe_change(old, new) | former_arn
@@ -96,7 +96,7 @@ def _describe_entries(before: Mapping[str, T], after: Mapping[str, T]) -> Iterat
 
 def _describe_change(before: _AuditedValue | None, after: _AuditedValue) -> dict[str, str]:
     changed = _CREATED_LABEL if before is None else _list_changed_fields(before, after)
-    details = {CHANGE_DETAIL_KEY: changed} if changed else {}
+    details = {AUDIT_DETAIL_KEY_FOR_CHANGES: changed} if changed else {}
     old_collections = _get_collections(before)
     for name, items in _get_collections(after).items():
         item_changes = ", ".join(_describe_item_changes(old_collections.get(name, {}), items))

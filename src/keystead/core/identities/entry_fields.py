@@ -76,7 +76,9 @@ def assemble_entry(template: Entry, fields: Fields) -> Entry:
     return replace(template, **plain_fields)
 
 
-def stamp_new_version(before: IdentityStore, after: IdentityStore, writer: OperatorId, now: int) -> IdentityStore:
+def record_change_in_history(
+    before: IdentityStore, after: IdentityStore, writer: OperatorId, now: int
+) -> IdentityStore:
     """Return ``after`` with the history of ``before``, extended by a version that lists the changed fields."""
     identities = find_splice(before.identities, after.identities)
     policies = find_splice(before.policies, after.policies)

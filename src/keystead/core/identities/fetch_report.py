@@ -9,12 +9,12 @@ from typing import Final
 
 from keystead.core.metrics import Sample
 
-FETCH_FAILURE: Final = "issuer_fetch_failure"
-KEY_SKIPPED: Final = "issuer_key_skipped"
-WITHOUT_FETCHER: Final = "issuer_without_fetcher"
+FETCH_FAILURE_SAMPLE_NAME: Final = "issuer_fetch_failure"
+SKIPPED_KEY_SAMPLE_NAME: Final = "issuer_key_skipped"
+ISSUER_WITHOUT_FETCHER_SAMPLE_NAME: Final = "issuer_without_fetcher"
 NO_FETCHER_SAMPLE: Final = Sample("no_fetcher", (), 1.0)
 _MAX_TEXT_CHARACTERS: Final = 600
-_MAX_NAMED_SKIPPED_KEYS: Final = 10
+_MAX_SKIPPED_KEYS_LISTED: Final = 10
 
 
 def build_sample(kind: str, url: str, *texts: str) -> Sample:
@@ -24,10 +24,10 @@ def build_sample(kind: str, url: str, *texts: str) -> Sample:
 
 def build_skipped_key_samples(url: str, descriptions: Sequence[str]) -> list[Sample]:
     """Return a report for each of the first few unusable keys of an issuer, and one that counts the rest."""
-    texts = list(descriptions[:_MAX_NAMED_SKIPPED_KEYS])
+    texts = list(descriptions[:_MAX_SKIPPED_KEYS_LISTED])
     if others := len(descriptions) - len(texts):
         texts.append(f"{others} more of its keys")
-    return [build_sample(KEY_SKIPPED, url, text) for text in texts]
+    return [build_sample(SKIPPED_KEY_SAMPLE_NAME, url, text) for text in texts]
 
 
 def list_failures(samples: Iterable[Sample]) -> dict[str, str]:
@@ -35,16 +35,20 @@ def list_failures(samples: Iterable[Sample]) -> dict[str, str]:
     failures = {}
     for sample in samples:
         match sample.labels:
-            case (url, cause) if sample.metric == FETCH_FAILURE:
+            case (url, cause) if sample.metric == FETCH_FAILURE_SAMPLE_NAME:
                 failures[url] = cause
-            case (url,) if sample.metric == WITHOUT_FETCHER:
+            case (url,) if sample.metric == ISSUER_WITHOUT_FETCHER_SAMPLE_NAME:
                 failures[url] = describe_missing_fetcher(url)
     return failures
 
 
 def list_skipped_keys(samples: Iterable[Sample], url: str) -> list[str]:
     """Return the unusable keys in an issuer's fetched key set, each with the reason."""
-    return [sample.labels[-1] for sample in samples if sample.metric == KEY_SKIPPED and sample.labels[:1] == (url,)]
+    return [
+        sample.labels[-1]
+        for sample in samples
+        if sample.metric == SKIPPED_KEY_SAMPLE_NAME and sample.labels[:1] == (url,)
+    ]
 
 
 def describe_missing_fetcher(url: str) -> str:

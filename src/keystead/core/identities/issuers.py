@@ -33,7 +33,7 @@ _CLAIM_NAME_PATTERN: Final = re.compile(r"[!-~]{1,128}")
 _SIGNATURE_KEY_USES: Final = ("sig", "jwt-svid")
 """Values of a key's ``use``. The second is SPIFFE's."""
 _MAX_MEMBERSHIP_CLAIMS: Final = 10
-_UNPROVING_CLAIMS: Final = frozenset(
+_CLAIMS_UNSUITABLE_FOR_MEMBERSHIP: Final = frozenset(
     (
         *("aud", "azp", "client_id", "email_verified", "iss", "typ", "ver"),  # strangers' tokens have the same values
         *("nonce", "scope", "scp"),  # the client chooses them
@@ -217,7 +217,7 @@ def _check_membership_claim(claim: str, url: str) -> None:
             f"{url} also issues tokens to other organizations, which can put any value in the claim {claim}",
             f"use --membership-claim {tenant_claims[0]}, and test {claim} as a further condition in trust policies",
         )
-    if fold_case(claim) in _UNPROVING_CLAIMS:
+    if fold_case(claim) in _CLAIMS_UNSUITABLE_FOR_MEMBERSHIP:
         raise UsageError(
             f"the claim {claim} does not prove membership of an organization",
             "name a claim that only the provider's administrators control, such as groups",

@@ -9,17 +9,17 @@ from keystead.core.identities.store import SealingKey, SealingKeys
 from keystead.primitives.labels import Label
 from keystead.primitives.sealing import derive
 
-_KEY_BYTES: Final = 32
+_MERGED_KEY_BYTES: Final = 32
 
 
 def derive_merged_key(first: bytes, second: bytes) -> bytearray:
     """Derive a key from two others. All hosts get the same result, and it cannot be computed from only one key."""
-    merged = bytearray(_KEY_BYTES)
+    merged = bytearray(_MERGED_KEY_BYTES)
     derive(b"".join(sorted((first, second))), Label.MERGED_KEY, b"", merged)
     return merged
 
 
-def merge_data_keys(first: SealingKeys, second: SealingKeys) -> SealingKeys:
+def merge_record_encryption_keys(first: SealingKeys, second: SealingKeys) -> SealingKeys:
     """Merge the keys that encrypt bucket records or the key store registry in two copies of the identity store.
 
     No key is dropped, because a stored record may be encrypted under any of them.

@@ -20,7 +20,7 @@ from keystead.core.identities.history import (
     join_histories,
 )
 from keystead.core.identities.issuers import Issuer
-from keystead.core.identities.key_merging import merge_data_keys, merge_session_keys
+from keystead.core.identities.key_merging import merge_record_encryption_keys, merge_session_keys
 from keystead.core.identities.managed_policies import ManagedPolicy, PolicyVersion, index_default_versions
 from keystead.core.identities.policy_intersection import DENY_ALL_POLICY, intersect_policies
 from keystead.core.identities.principals import Identity
@@ -79,7 +79,7 @@ def merge_stores(first: IdentityStore, second: IdentityStore) -> MergeResult:
     merger = _EntryMerger(_MergeBranch.compare(first, second), _MergeBranch.compare(second, first))
     entries = merger.merge_entries()
     policies = merger.merge_policies_by_arn([entry for entry in entries if isinstance(entry, ManagedPolicy)])
-    identities = merger.select_identities([entry for entry in entries if isinstance(entry, Identity)])
+    identities = merger.select_surviving_identities([entry for entry in entries if isinstance(entry, Identity)])
     ended = dict(sorted([astuple(entry) for entry in (*first.ended, *second.ended)]))
     # For each storage service, keep the lower reported key generation, so that old bucket keys are retained for longer.
     storage = {entry.operator: entry for entry in sorted((*first.storage, *second.storage), key=astuple, reverse=True)}
@@ -88,10 +88,10 @@ def merge_stores(first: IdentityStore, second: IdentityStore) -> MergeResult:
     stored = IdentityStore(
         identities=tuple([merger.preserve_deny_statements(identity, policies) for identity in identities]),
         session_keys=merge_session_keys(first.session_keys, second.session_keys),
-        bucket_keys=merge_data_keys(first.bucket_keys, second.bucket_keys),
+        bucket_keys=merge_record_encryption_keys(first.bucket_keys, second.bucket_keys),
         holders=max(first.holders, second.holders, key=astuple),
         storage=tuple(sorted(storage.values(), key=astuple)),
-        key_store_keys=merge_data_keys(first.key_store_keys, second.key_store_keys),
+        key_store_keys=merge_record_encryption_keys(first.key_store_keys, second.key_store_keys),
         policies=tuple(policies.values()),
         trail=tuple(trail.values()),
         ended=tuple([Revocation(name, before) for name, before in ended.items()]),
@@ -132,7 +132,7 @@ class _EntryMerger:
             first, second = self._first.entries.get(entry_id), self._second.entries.get(entry_id)
             if first is not None and second is not None:
                 merged.append(first if first == second else self._merge_fields(entry_id, first, second))
-            elif (author := self._find_author(entry_id, "", "")) is not None:
+            elif (author := self._find_branch_that_changed(entry_id, "", "")) is not None:
                 merged.append(author.entries.get(entry_id))
             else:
                 self.conflicts.add(_get_entry_name(entry))
@@ -151,7 +151,7 @@ class _EntryMerger:
                 by_arn[policy.arn] = _intersect_managed_policies(twin, policy)
         return by_arn
 
-    def select_identities(self, identities: list[Identity]) -> list[Identity]:
+    def select_surviving_identities(self, identities: list[Identity]) -> list[Identity]:
         """Return the identities that survive the merge.
 
         Only one identity is kept for each name. All identities of an account are dropped if the merge removed the root
@@ -165,7 +165,7 @@ class _EntryMerger:
         }
         by_name = {
             identity.name: identity
-            for identity in sorted(identities, key=lambda entry: (self._is_on_both_sides(entry), entry.created))
+            for identity in sorted(identities, key=lambda entry: (self._exists_in_both_stores(entry), entry.created))
             if identity.account not in unguarded_accounts
         }
         kept = {identity.unique_id for identity in by_name.values()}
@@ -179,7 +179,7 @@ class _EntryMerger:
             before = side.entries.get(identity.unique_id)
             for arn in before.managed if isinstance(before, Identity) else ():
                 is_attached = arn in identity.managed
-                is_settled = self._find_author(identity.unique_id, "managed", arn) is not None
+                is_settled = self._find_branch_that_changed(identity.unique_id, "managed", arn) is not None
                 if (arn not in policies) if is_attached else not is_settled:
                     name = f"merged-{arn.rpartition('/')[2]}"[:_MAX_POLICY_NAME_CHARACTERS]
                     earlier = denials.get(name) or identity.inline_policies.get(name, "")
@@ -191,12 +191,12 @@ class _EntryMerger:
         managed = tuple([arn for arn in identity.managed if arn in policies])
         return replace(identity, policies=tuple(inline.values()), policy_names=tuple(inline), managed=managed)
 
-    def _find_author(self, entry_id: str, field: str, item: str) -> _MergeBranch | None:
+    def _find_branch_that_changed(self, entry_id: str, field: str, item: str) -> _MergeBranch | None:
         """Return which of the two stores changed a field; None unless exactly one is known to have done so."""
         authors = [side for side in (self._first, self._second) if (entry_id, field, item) in side.changed]
         return authors[0] if len(authors) == 1 else None
 
-    def _is_on_both_sides(self, identity: Identity) -> bool:
+    def _exists_in_both_stores(self, identity: Identity) -> bool:
         return identity.unique_id in self._first.entries and identity.unique_id in self._second.entries
 
     def _merge_fields(self, entry_id: str, first: Entry, second: Entry) -> Entry | None:
@@ -204,7 +204,7 @@ class _EntryMerger:
         merged: Fields = {}
         for field in first_fields | second_fields:
             first_value, second_value = first_fields.get(field), second_fields.get(field)
-            author = self._find_author(entry_id, *field)
+            author = self._find_branch_that_changed(entry_id, *field)
             if first_value == second_value or author is not None:
                 merged[field] = first_value if author is self._first else second_value
                 continue

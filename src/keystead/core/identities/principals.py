@@ -276,10 +276,10 @@ def _check_identity(identity: Identity) -> None:
             f"a maximum session duration of {identity.longest} seconds is out of range", "specify 3600 to 43200 seconds"
         )
     check_tags(identity.tags)
-    _check_default_key(identity.default_key)
+    _check_default_kms_key(identity.default_key)
 
 
-def _check_default_key(text: str) -> None:
+def _check_default_kms_key(text: str) -> None:
     arn = parse_arn(text)
     resource = text if arn is None else arn.resource.removeprefix("key/")
     if text and not (is_key_id(resource) or is_alias_name(resource)):
@@ -290,7 +290,7 @@ def _replace_by_arn(identities: Identities, identity: Identity) -> Identities:
     return tuple(identity if entry.arn == identity.arn else entry for entry in identities)
 
 
-class PrincipalNames:
+class PrincipalNameIndex:
     """Translates between the ARNs of principals, which can be reused, and their unique ids, which cannot."""
 
     def __init__(self, identities: Identities) -> None:
@@ -300,14 +300,14 @@ class PrincipalNames:
         self._prefixes = everything.apply_to_dict({}, _list_session_prefixes)
         """Role sessions are not stored, so their ARNs and ids are matched by these prefixes, which identify the role.
         """
-        self._accounts = everything.apply_to_totals({}, _count_for_account)
+        self._accounts = everything.apply_to_totals({}, _get_account_count_increment)
 
-    def apply_change(self, changed: SequenceSplice[Identity]) -> "PrincipalNames":
+    def apply_change(self, changed: SequenceSplice[Identity]) -> "PrincipalNameIndex":
         """Return this index of principal names, updated for a change to the identities."""
-        names = PrincipalNames(())
+        names = PrincipalNameIndex(())
         names._names = changed.apply_to_dict(self._names, _list_names)
         names._prefixes = changed.apply_to_dict(self._prefixes, _list_session_prefixes)
-        names._accounts = changed.apply_to_totals(self._accounts, _count_for_account)
+        names._accounts = changed.apply_to_totals(self._accounts, _get_account_count_increment)
         return names
 
     def find_existing(self, names: Iterable[str]) -> dict[str, str]:
@@ -340,5 +340,5 @@ def _list_session_prefixes(identity: Identity) -> list[tuple[str, _ArnAndUniqueI
     return [(prefix, pair) for prefix in pair] if kind == "role" else []
 
 
-def _count_for_account(identity: Identity) -> tuple[str, int]:
+def _get_account_count_increment(identity: Identity) -> tuple[str, int]:
     return identity.account, 1

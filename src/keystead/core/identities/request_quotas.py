@@ -39,9 +39,9 @@ BURST_SECONDS: Final[Mapping[str, float]] = MappingProxyType(
     }
 )
 """How many seconds of unused quota can accumulate. Tools such as Terraform send requests in bursts."""
-RESPONSE_BYTES_PER_REQUEST: Final = 8_192
+RESPONSE_BYTES_PER_QUOTA_UNIT: Final = 8_192
 """A large response counts as one additional request for each multiple of this size."""
-STORE_BYTES_PER_CHANGE: Final = 384 * 1024
+STORE_BYTES_PER_QUOTA_UNIT: Final = 384 * 1024
 """A change counts as one additional request for each multiple of this size in the identity store, because every change
 rewrites the whole store.
 """
@@ -111,9 +111,9 @@ class QuotaCharge:
             # account's quota.
             self._limiter.admit(quota, (account, is_root))
             self._counted = quota, (account, is_root)
-            self._limiter.charge(*self._counted, store_bytes // STORE_BYTES_PER_CHANGE)
+            self._limiter.charge(*self._counted, store_bytes // STORE_BYTES_PER_QUOTA_UNIT)
 
     def charge_response(self, size: int) -> None:
         """Count a large response as several requests against the rate quota."""
         if self._counted is not None:
-            self._limiter.charge(*self._counted, size // RESPONSE_BYTES_PER_REQUEST)
+            self._limiter.charge(*self._counted, size // RESPONSE_BYTES_PER_QUOTA_UNIT)

@@ -84,12 +84,12 @@ class RevocationChecker:
         issuer, is_web_identity, _ = session.origin.partition("|")
         if is_web_identity and issuer not in self._issuers:
             return True
-        return self.is_revoked_by_name(session)
+        return self.matches_revocation_entry(session)
 
-    def is_revoked_by_name(self, session: StsSession) -> bool:
+    def matches_revocation_entry(self, session: StsSession) -> bool:
         """Whether a revocation entry applies to the session.
 
         The cutoff time is compared with the start of the role chain, not with the session's own start. Otherwise a
         session could escape revocation by assuming the same role again.
         """
-        return any(session.chain_started_at < self._cutoffs.get(name, 0) for name in session.revocable_names)
+        return any(session.chain_started_at < self._cutoffs.get(name, 0) for name in session.revocation_identifiers)

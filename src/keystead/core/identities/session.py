@@ -6,7 +6,7 @@ from typing import Final
 
 import msgspec
 
-from keystead.core.encoding import StrictCodec, build_trimming_encoder
+from keystead.core.encoding import StrictCodec, build_default_omitting_encoder
 from keystead.core.identities.principals import AccessKey, Identity, check_tags
 from keystead.core.policy.condition_keys import fold_case
 from keystead.core.policy.principals import build_principal
@@ -19,7 +19,7 @@ MAX_SESSION_SECONDS: Final = {"root": 3_600, "user": 129_600, "role": 43_200}
 """The limit for each kind of identity, as in AWS STS."""
 MAX_POLICIES_AND_TAGS_BYTES: Final = 4_096
 """Limit for a session's policies and tags, which are part of its token and therefore of a request header."""
-MAX_ROLE_CHAIN_SECONDS: Final = 43_200
+MAX_ROLE_CHAIN_LIFETIME_SECONDS: Final = 43_200
 """A role chain, in which each session is obtained with the previous one, ends this long after its first login."""
 MAX_CHAINED_SESSION_SECONDS: Final = 3_600
 """Limit for a session that was obtained with a role session, as in AWS STS."""
@@ -71,7 +71,7 @@ class StsSession(msgspec.Struct, frozen=True, array_like=True, kw_only=True):
         return self.first or self.issued
 
     @property
-    def revocable_names(self) -> tuple[str, ...]:
+    def revocation_identifiers(self) -> tuple[str, ...]:
         """The identifiers that a revocation can name to revoke this session.
 
         They are the credential that started its role chain, its user or role, its own access key, and each earlier
@@ -91,7 +91,8 @@ class StsSession(msgspec.Struct, frozen=True, array_like=True, kw_only=True):
     def max_duration_seconds(self) -> int:
         """The maximum session duration, limited by the remaining lifetime of the role chain."""
         return min(
-            self.chaining_limit_seconds, (self.chain_started_at + MAX_ROLE_CHAIN_SECONDS * 1000 - self.issued) // 1000
+            self.chaining_limit_seconds,
+            (self.chain_started_at + MAX_ROLE_CHAIN_LIFETIME_SECONDS * 1000 - self.issued) // 1000,
         )
 
     @property
@@ -103,14 +104,14 @@ class StsSession(msgspec.Struct, frozen=True, array_like=True, kw_only=True):
         return (
             MAX_CHAINED_SESSION_SECONDS
             if any(unique_id.startswith(_ROLE_ID_PREFIX) for unique_id in self.chain)
-            else MAX_ROLE_CHAIN_SECONDS
+            else MAX_ROLE_CHAIN_LIFETIME_SECONDS
         )
 
 
 _LEGACY_FIELD_COUNT: Final = 9
 """Number of fields that a session has in versions 0.1 and 0.2."""
 SESSION_CODEC: Final[StrictCodec[StsSession]] = StrictCodec(
-    StsSession, "a session", build_trimming_encoder(StsSession, _LEGACY_FIELD_COUNT)
+    StsSession, "a session", build_default_omitting_encoder(StsSession, _LEGACY_FIELD_COUNT)
 )
 
 
@@ -197,7 +198,7 @@ def format_principal_arn(identity: Identity, session: StsSession | None) -> Prin
     return PrincipalArn(f"arn:{PARTITION}:sts::{identity.account}:assumed-role/{name}/{session.name}")
 
 
-def build_attached_claims(identity: Identity, session: StsSession | None) -> IdentityPolicyClaims | None:
+def build_identity_policy_claims(identity: Identity, session: StsSession | None) -> IdentityPolicyClaims | None:
     """Return the caller's unique id, role and policies, to send to a security module; None for a root user."""
     if identity.kind == "root":
         return None

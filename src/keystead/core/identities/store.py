@@ -56,7 +56,7 @@ SealingKeys: TypeAlias = tuple[SealingKey, ...]
 SEALING_KEYS_CODEC: Final[StrictCodec[SealingKeys]] = StrictCodec(SealingKeys, "sealing keys")
 
 
-class SealingKeyHolders(msgspec.Struct, frozen=True, array_like=True):
+class ServicesWithSealingKeys(msgspec.Struct, frozen=True, array_like=True):
     """The authentication services that are allowed to have the identity store's encryption keys."""
 
     version: int = 0
@@ -65,7 +65,7 @@ class SealingKeyHolders(msgspec.Struct, frozen=True, array_like=True):
     """Their operator ids, sorted."""
 
 
-class StorageService(msgspec.Struct, frozen=True, array_like=True):
+class StorageReencryptionProgress(msgspec.Struct, frozen=True, array_like=True):
     """How far a storage service has got in re-encrypting its bucket records under the newest key."""
 
     operator: OperatorIdField
@@ -88,8 +88,8 @@ class IdentityStore(msgspec.Struct, frozen=True, array_like=True):
     identities: Identities = ()
     session_keys: SealingKeys = ()
     bucket_keys: SealingKeys = ()
-    holders: SealingKeyHolders = SealingKeyHolders()
-    storage: tuple[StorageService, ...] = ()
+    holders: ServicesWithSealingKeys = ServicesWithSealingKeys()
+    storage: tuple[StorageReencryptionProgress, ...] = ()
     """Sorted by operator."""
     key_store_keys: SealingKeys = ()
     """Every generation is kept, because a key store service that was offline for a long time still needs the generation
@@ -107,7 +107,9 @@ class IdentityStore(msgspec.Struct, frozen=True, array_like=True):
     """This version and its predecessors; None before format level 4."""
 
 
-def set_trail_end(stored: IdentityStore, operator: OperatorId, end: AuditTrailPosition | None) -> IdentityStore:
+def set_audit_trail_position(
+    stored: IdentityStore, operator: OperatorId, end: AuditTrailPosition | None
+) -> IdentityStore:
     """Return the store with a new position for one authentication service's audit trail.
 
     ``end`` is None for an empty trail.
@@ -178,7 +180,9 @@ def _drop_expired_keys(keys: SealingKeys, now: int) -> SealingKeys:
     )
 
 
-def compute_key_holders(version: int, vouching: Iterable[OperatorId], before: SealingKeyHolders) -> SealingKeyHolders:
+def list_services_with_keys(
+    version: int, vouching: Iterable[OperatorId], before: ServicesWithSealingKeys
+) -> ServicesWithSealingKeys:
     """Return the services that may know the store's keys: the domain's authentication services.
 
     ``vouching`` lists their operator ids in domain version ``version``. ``before`` is returned unchanged if that
@@ -186,16 +190,18 @@ def compute_key_holders(version: int, vouching: Iterable[OperatorId], before: Se
     """
     operators = tuple(sorted(vouching))
     return (
-        before if version < before.version or operators == before.operators else SealingKeyHolders(version, operators)
+        before
+        if version < before.version or operators == before.operators
+        else ServicesWithSealingKeys(version, operators)
     )
 
 
-def was_key_holder_removed(before: SealingKeyHolders, after: SealingKeyHolders) -> bool:
+def was_service_with_keys_removed(before: ServicesWithSealingKeys, after: ServicesWithSealingKeys) -> bool:
     """Whether the domain has removed an authentication service that may know the store's encryption keys."""
     return not set(before.operators) <= set(after.operators)
 
 
-def update_storage_generations(
+def update_bucket_key_usage(
     stored: IdentityStore, reported: Mapping[OperatorId, int], removed: Collection[bytes], now: int
 ) -> IdentityStore:
     """Record which bucket key each storage service still needs, and drop the keys that none needs.
@@ -206,7 +212,11 @@ def update_storage_generations(
     """
     known = {service.operator: service.generation for service in stored.storage} | dict(reported)
     storage = tuple(
-        [StorageService(operator, known[operator]) for operator in sorted(known) if operator not in removed]
+        [
+            StorageReencryptionProgress(operator, known[operator])
+            for operator in sorted(known)
+            if operator not in removed
+        ]
     )
     needed = min((service.generation for service in storage), default=0)
     keys = [

@@ -4,7 +4,7 @@ import msgspec
 from msgspec.structs import replace
 
 from keystead.core.identities.managed_policies import ManagedPolicy
-from keystead.core.identities.principals import Identity, PrincipalNames
+from keystead.core.identities.principals import Identity, PrincipalNameIndex
 from keystead.core.identities.revocations import RevocationChecker
 from keystead.core.identities.splice import SequenceSplice, find_splice
 from keystead.core.identities.store import IdentityStore
@@ -32,7 +32,7 @@ class StoreIndex(msgspec.Struct, frozen=True, kw_only=True, eq=False):
     """Number of identities by account and kind."""
     account_bytes: dict[AccountId, int] = {}
     """Encoded size of the identities and managed policies of each account."""
-    names: PrincipalNames = PrincipalNames(())
+    names: PrincipalNameIndex = PrincipalNameIndex(())
     revocation_checker: RevocationChecker = RevocationChecker((), ())
     valid_ids: dict[str, None] = {}
     """The unique ids of all identities, and the ids of all active access keys."""

@@ -10,13 +10,17 @@ from typing import Final
 
 from keystead.core.identities.issuers import Issuers
 from keystead.core.identities.policy_validation import require_valid_sids
-from keystead.core.identities.principals import PrincipalNames
-from keystead.core.identities.web_trust import list_providers, require_restricted_tokens
-from keystead.core.objects.conditions import list_object_condition_keys
+from keystead.core.identities.principals import PrincipalNameIndex
+from keystead.core.identities.web_trust import list_providers, reject_overbroad_web_trust
+from keystead.core.objects.conditions import list_policy_condition_keys
 from keystead.core.policy.compiled import CompiledPolicy, compile_policy
 from keystead.core.policy.document import PolicyDocument, PolicyKind, Statement, check_statements, parse_policy
 from keystead.core.policy.malformed import build_malformed_policy_error, quote_value
-from keystead.core.policy.named_principals import find_policy_principals, rename_in_policy, replace_arns_by_ids
+from keystead.core.policy.named_principals import (
+    find_policy_principals,
+    rename_principals_in_policy,
+    replace_arns_by_ids,
+)
 
 _MAX_CACHED_POLICIES: Final = 1_024
 TRUST_CONDITION_KEYS: Final = frozenset(
@@ -42,7 +46,9 @@ nobody and a negated Allow could allow everybody, against the intent of the poli
 """
 
 
-def prepare_trust_policy(text: str, names: PrincipalNames, author: str | None = None, *, issuers: Issuers = ()) -> str:
+def prepare_trust_policy(
+    text: str, names: PrincipalNameIndex, author: str | None = None, *, issuers: Issuers = ()
+) -> str:
     """Validate a new trust policy and return it in its stored format. An empty policy trusts nobody.
 
     ``author`` is the account that writes the policy; None for an operator, who may see the principals of all accounts.
@@ -56,7 +62,7 @@ def prepare_trust_policy(text: str, names: PrincipalNames, author: str | None = 
         return text
     document = parse_policy(text, PolicyKind.TRUST)
     _require_known_keys(document)
-    require_restricted_tokens(document, issuers)
+    reject_overbroad_web_trust(document, issuers)
     existing = names.find_existing(find_policy_principals(text))
     check_statements(document.statements, partial(_require_existing_principals, {*existing, *existing.values()}))
     if author is not None:  # only the IAM API follows AWS's rules for Sids
@@ -70,10 +76,10 @@ def _require_existing_principals(existing: set[str], statement: Statement) -> No
         raise build_malformed_policy_error(f'Invalid principal in policy: "AWS":{quote_value(min(unknown))}')
 
 
-def render_trust_policy(stored: str, names: PrincipalNames) -> str:
+def render_trust_policy(stored: str, names: PrincipalNameIndex) -> str:
     """Return a stored trust policy with ARNs in place of unique ids. Deleted principals keep their unique ids."""
     arns = {unique_id: arn for arn, unique_id in names.find_existing(find_policy_principals(stored)).items()}
-    return rename_in_policy(stored, lambda name: arns.get(name, name))
+    return rename_principals_in_policy(stored, lambda name: arns.get(name, name))
 
 
 @lru_cache(_MAX_CACHED_POLICIES)
@@ -85,14 +91,14 @@ def compile_trust_policy(stored: str) -> CompiledPolicy:
 @lru_cache(_MAX_CACHED_POLICIES)
 def list_condition_keys(stored: str) -> tuple[str, ...]:
     """Return the condition keys that a stored trust policy depends on."""
-    return list_object_condition_keys(parse_policy(stored, PolicyKind.TRUST))
+    return list_policy_condition_keys(parse_policy(stored, PolicyKind.TRUST))
 
 
 def _require_known_keys(document: PolicyDocument) -> None:
     def check(statement: Statement) -> None:
         claim_prefixes = tuple([f"{provider.lower()}:" for provider in list_providers(statement)])
         single_statement = PolicyDocument(document.kind, (statement,), version=document.version)
-        for key in _find_unknown_keys(list_object_condition_keys(single_statement), claim_prefixes):
+        for key in _find_unknown_keys(list_policy_condition_keys(single_statement), claim_prefixes):
             raise build_malformed_policy_error(
                 f"Requests to assume a role never have the condition key {quote_value(key)}."
             )

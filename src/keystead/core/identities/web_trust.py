@@ -23,7 +23,7 @@ _FEDERATED_PREFIX: Final = "Federated "
 _PROVIDER_ARN_MARKER: Final = ":oidc-provider/"
 _EXACT_VALUE_PATTERN: Final = re.compile(r"(?:[^*?$]|\$(?!\{))*")
 """Matches the part of a condition value before its first wildcard or policy variable."""
-_SUBJECT_FORMS: Final = (
+_KNOWN_SUBJECT_CLAIM_FORMATS: Final = (
     ("system:serviceaccount:", r"[^:]+:", "system:serviceaccount:NAMESPACE:*"),
     ("spiffe://", r"[^/]+/(?:ns/|(?!ns/))[^/]+/", "spiffe://DOMAIN/ns/NAMESPACE/*"),
     ("https://", r"(?:[^/]+/)+job/[^/]+/", "https://HOST/job/NAME/*"),
@@ -45,12 +45,12 @@ def list_providers(statement: Statement) -> tuple[str, ...]:
     return tuple(sorted([name.partition(_PROVIDER_ARN_MARKER)[2] for name in names if _PROVIDER_ARN_MARKER in name]))
 
 
-def require_restricted_tokens(document: PolicyDocument, issuers: Issuers) -> None:
+def reject_overbroad_web_trust(document: PolicyDocument, issuers: Issuers) -> None:
     """Reject a trust policy that could let the tokens of other organizations assume the role.
 
     Raises ServiceError MalformedPolicyDocumentException.
     """
-    for name, statement in _name_statements(document):
+    for name, statement in _iter_labeled_statements(document):
         if problem := _find_missing_restriction(statement, issuers):
             raise build_malformed_policy_error(f"{name} {problem}.")
 
@@ -58,7 +58,7 @@ def require_restricted_tokens(document: PolicyDocument, issuers: Issuers) -> Non
 def find_provider_problems(document: PolicyDocument, account: str, issuers: Issuers) -> Iterator[str]:
     """Yield a warning for each statement in the trust policy of a role of ``account`` that no token can match."""
     arns = {issuer.format_arn(account) for issuer in issuers}
-    for name, statement in _name_statements(document):
+    for name, statement in _iter_labeled_statements(document):
         principals = sorted(statement.principals.names) if statement.principals else []
         for provider in [text.removeprefix(_FEDERATED_PREFIX) for text in principals if _is_federated(text)]:
             provider_name = provider.partition(_PROVIDER_ARN_MARKER)[2] or provider
@@ -91,7 +91,7 @@ def compile_web_trust_policy(stored: str, provider: str, membership_claims: tupl
     return compile_policy(replace(document, statements=tuple(statements)))
 
 
-def _name_statements(document: PolicyDocument) -> Iterator[tuple[str, Statement]]:
+def _iter_labeled_statements(document: PolicyDocument) -> Iterator[tuple[str, Statement]]:
     for number, statement in enumerate(document.statements, 1):
         yield f"Statement {statement.sid or number}", statement
 
@@ -115,7 +115,7 @@ def _find_missing_restriction(statement: Statement, issuers: Issuers) -> str:
     provider, *others = providers
     if others:
         return f"names both {provider} and {others[0]}, whose tokens have different claims. Write two statements"
-    if not any(all(map(_is_exact, values)) for values in _list_required_values(statement, provider, "aud")):
+    if not any(all(map(_is_literal_value, values)) for values in _list_required_values(statement, provider, "aud")):
         return (
             f"allows tokens from {provider} for any audience. Use StringEquals on {provider}:aud, without wildcards, "
             "policy variables, IfExists and ForAllValues"
@@ -124,10 +124,13 @@ def _find_missing_restriction(statement: Statement, issuers: Issuers) -> str:
     for claim in issuer.membership_claims if issuer else ():
         # Some providers send an empty value for subjects that belong to no organization.
         if any(
-            all(values) and all(map(_is_exact, values)) for values in _list_required_values(statement, provider, claim)
+            all(values) and all(map(_is_literal_value, values))
+            for values in _list_required_values(statement, provider, claim)
         ):
             return ""
-    subject_problems = [_find_wide_subject(values) for values in _list_required_values(statement, provider, "sub")]
+    subject_problems = [
+        _describe_overbroad_subject(values) for values in _list_required_values(statement, provider, "sub")
+    ]
     if "" in subject_problems:
         return ""
     problem = next(
@@ -151,15 +154,15 @@ def _list_required_values(statement: Statement, provider: str, claim: str) -> It
             yield condition.values
 
 
-def _is_exact(value: str) -> bool:
+def _is_literal_value(value: str) -> bool:
     return _EXACT_VALUE_PATTERN.fullmatch(value) is not None
 
 
-def _find_wide_subject(patterns: Iterable[str]) -> str:
+def _describe_overbroad_subject(patterns: Iterable[str]) -> str:
     """Describe the first subject pattern whose wildcard could match other organizations; empty if there is none."""
     for pattern in patterns:
         literal = _EXACT_VALUE_PATTERN.findall(pattern)[0]
-        start, rest, safe_form = next(form for form in _SUBJECT_FORMS if literal.startswith(form[0]))
+        start, rest, safe_form = next(form for form in _KNOWN_SUBJECT_CLAIM_FORMATS if literal.startswith(form[0]))
         if literal != pattern and re.match(rest, literal.removeprefix(start)) is None:
             return (
                 f"allows the subject {pattern[:_MAX_QUOTED_CHARACTERS]}, which can also match other organizations or "

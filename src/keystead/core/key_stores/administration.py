@@ -9,7 +9,7 @@ from typing import Any, Final, TypeAlias
 
 from msgspec import structs
 
-from keystead.core.key_stores.store import CLOUDHSM_STORE_TYPE, EXTERNAL_STORE_TYPE, KeyStore, iter_live_bindings
+from keystead.core.key_stores.store import CLOUDHSM_STORE_TYPE, EXTERNAL_STORE_TYPE, KeyStore, iter_backing_keys_in_use
 from keystead.core.keys.description import to_api_timestamp
 from keystead.core.operations.paging import paginate
 from keystead.core.protocols.aws_json import shapes
@@ -113,7 +113,7 @@ def require_deletable(store: KeyStore) -> None:
     """Raise ServiceError unless the key store is disconnected and has no keys."""
     if store.state != "DISCONNECTED":
         raise store.build_invalid_state_error()
-    if any(iter_live_bindings(store)):
+    if any(iter_backing_keys_in_use(store)):
         raise ServiceError(
             "CustomKeyStoreHasCMKsException", "The custom key store still contains KMS keys. Delete them first."
         )

@@ -26,14 +26,14 @@ _UNREACHABLE = "XksProxyUriUnreachableException"
 _TIMEOUT = "DependencyTimeoutException"
 CLOUDHSM_STORE_TYPE: Final[CustomKeyStoreType] = "AWS_CLOUDHSM"
 EXTERNAL_STORE_TYPE: Final[CustomKeyStoreType] = "EXTERNAL_KEY_STORE"
-BINDING_GRACE_PERIOD_MS: Final = 60_000
+KEY_CREATION_GRACE_PERIOD_MS: Final = 60_000
 """After this time, a KMS key that has a binding but no record in the database is treated as never created.
 
 An authenticated CreateKey request expires after half this time, so the record is written by then or never.
 """
 
 
-class FailureReport(NamedTuple):
+class FailureMessageAndCodes(NamedTuple):
     """The message for a key store failure, and its error code for each kind of operation."""
 
     message: str
@@ -50,63 +50,65 @@ class FailureReport(NamedTuple):
 class KeyStoreFailure(Enum):
     """Failures of HSMs and external key store proxies."""
 
-    UNREADABLE = FailureReport(
+    UNREADABLE = FailureMessageAndCodes(
         "The external key store proxy returned an invalid response.", "XKS_PROXY_INVALID_RESPONSE"
     )
-    UNSUPPORTED = FailureReport(
+    UNSUPPORTED = FailureMessageAndCodes(
         "The external key store proxy does not support the operation.", "XKS_PROXY_INVALID_RESPONSE"
     )
-    BROKEN = FailureReport(
+    BROKEN = FailureMessageAndCodes(
         "The external key store proxy cannot use its external key manager.", "XKS_PROXY_NOT_REACHABLE"
     )
-    WRONG_CIPHERTEXT = FailureReport(
+    WRONG_CIPHERTEXT = FailureMessageAndCodes(
         "The external key store proxy rejected the ciphertext.", "XKS_PROXY_INVALID_RESPONSE"
     )
-    KEY_DISABLED = FailureReport("The external key is not enabled.", "XKS_PROXY_INVALID_RESPONSE", _INVALID_KEY)
-    KEY_UNSUITED = FailureReport(
+    KEY_DISABLED = FailureMessageAndCodes(
+        "The external key is not enabled.", "XKS_PROXY_INVALID_RESPONSE", _INVALID_KEY
+    )
+    KEY_UNSUITED = FailureMessageAndCodes(
         "The external key must be an AES-256 key that can encrypt and decrypt.",
         "XKS_PROXY_INVALID_RESPONSE",
         _INVALID_KEY,
     )
-    NO_SUCH_KEY = FailureReport(
+    NO_SUCH_KEY = FailureMessageAndCodes(
         "The external key store proxy cannot find the external key.",
         "XKS_PROXY_INVALID_RESPONSE",
         "XksKeyNotFoundException",
     )
-    NOT_AUTHENTIC = FailureReport(
+    NOT_AUTHENTIC = FailureMessageAndCodes(
         "The external key store proxy rejected the authentication credential.",
         "INVALID_CREDENTIALS",
         management_code="XksProxyIncorrectAuthenticationCredentialException",
     )
-    DENIED = FailureReport(
+    DENIED = FailureMessageAndCodes(
         "The external key store proxy denied access.", "XKS_PROXY_ACCESS_DENIED", management_code=_INVALID_CONFIGURATION
     )
-    WRONG_PATH = FailureReport(
+    WRONG_PATH = FailureMessageAndCodes(
         "The external key store proxy does not recognize the URI path.",
         "XKS_PROXY_INVALID_CONFIGURATION",
         management_code=_INVALID_CONFIGURATION,
     )
-    BUSY = FailureReport(
+    BUSY = FailureMessageAndCodes(
         "The external key store proxy is throttling requests.", "XKS_PROXY_TIMED_OUT", management_code=_UNREACHABLE
     )
-    LATE = FailureReport(
+    LATE = FailureMessageAndCodes(
         "The external key store proxy did not respond in time.", "XKS_PROXY_TIMED_OUT", management_code=_UNREACHABLE
     )
-    UNREACHABLE = FailureReport(
+    UNREACHABLE = FailureMessageAndCodes(
         "The external key store proxy cannot be reached.", "XKS_PROXY_NOT_REACHABLE", management_code=_UNREACHABLE
     )
-    NO_TLS = FailureReport(
+    NO_TLS = FailureMessageAndCodes(
         "The TLS identity of the external key store proxy could not be verified.",
         "XKS_PROXY_INVALID_TLS_CONFIGURATION",
         management_code=_UNREACHABLE,
     )
-    NO_TOKEN = FailureReport("The cluster's PKCS #11 token was not found on its HSMs.", "CLUSTER_NOT_FOUND")
-    WRONG_PASSWORD = FailureReport("The HSM rejected the password.", "INVALID_CREDENTIALS")
-    LOCKED_OUT = FailureReport("The HSM has locked the user out.", "USER_LOCKED_OUT")
-    NO_USER = FailureReport("The user does not exist on the HSM.", "USER_NOT_FOUND")
-    NO_HSM_KEY = FailureReport("The HSM cannot find the key.", "INTERNAL_ERROR")
-    HSM_FAILED = FailureReport("The HSM failed to perform the operation.", "INTERNAL_ERROR")
-    HSM_UNAVAILABLE = FailureReport(
+    NO_TOKEN = FailureMessageAndCodes("The cluster's PKCS #11 token was not found on its HSMs.", "CLUSTER_NOT_FOUND")
+    WRONG_PASSWORD = FailureMessageAndCodes("The HSM rejected the password.", "INVALID_CREDENTIALS")
+    LOCKED_OUT = FailureMessageAndCodes("The HSM has locked the user out.", "USER_LOCKED_OUT")
+    NO_USER = FailureMessageAndCodes("The user does not exist on the HSM.", "USER_NOT_FOUND")
+    NO_HSM_KEY = FailureMessageAndCodes("The HSM cannot find the key.", "INTERNAL_ERROR")
+    HSM_FAILED = FailureMessageAndCodes("The HSM failed to perform the operation.", "INTERNAL_ERROR")
+    HSM_UNAVAILABLE = FailureMessageAndCodes(
         "The HSM is busy or cannot be reached. Try again.",
         "INTERNAL_ERROR",
         create_key_code=_TIMEOUT,
@@ -130,7 +132,7 @@ class KeyStoreError(KeysteadError):
         """Convert this failure to the API error that CreateKey returns."""
         return ServiceError(self.codes.create_key_code, self.codes.message)
 
-    def to_usage_error(self) -> ServiceError:
+    def to_crypto_operation_error(self) -> ServiceError:
         """Convert this failure to the API error that cryptographic operations return."""
         return ServiceError(self.codes.usage_code, self.codes.message)
 
@@ -215,7 +217,7 @@ class KeyStore(msgspec.Struct, frozen=True, array_like=True, kw_only=True):
         )
 
 
-def bind_key(store: KeyStore, key: str, resource: str, now: int) -> KeyStore:
+def bind_backing_key(store: KeyStore, key: str, resource: str, now: int) -> KeyStore:
     """Return the key store with ``key`` bound to the KMS key ``resource``; unchanged if it is already bound to it.
 
     Raises XksKeyAlreadyInUseException if ``key`` is bound to another KMS key.
@@ -243,7 +245,7 @@ def get_bound_key_state(binding: KeyBinding, metadata: KeyMetadata) -> BoundKeyS
     return "ended" if metadata.shredded else "living"
 
 
-def apply_statuses(store: KeyStore, statuses: Iterable[BindingStatus], now: int) -> KeyStore:
+def apply_reported_key_states(store: KeyStore, statuses: Iterable[BindingStatus], now: int) -> KeyStore:
     """Return the key store with the reported key states applied; the same object if nothing changes.
 
     A key in an HSM is destroyed only if a module reports that its KMS key was deleted or shredded. A missing record
@@ -260,17 +262,17 @@ def apply_statuses(store: KeyStore, statuses: Iterable[BindingStatus], now: int)
                 keys[binding.key] = structs.replace(bound_key, ended=True)
             case "ended":
                 del keys[binding.key]
-            case "missing" if not bound_key.ended and bound_key.made + BINDING_GRACE_PERIOD_MS <= now:
+            case "missing" if not bound_key.ended and bound_key.made + KEY_CREATION_GRACE_PERIOD_MS <= now:
                 del keys[binding.key]
     return store if keys == store.keys else structs.replace(store, keys=keys)
 
 
-def unbind_keys(store: KeyStore, *keys: str) -> KeyStore:
+def unbind_backing_keys(store: KeyStore, *keys: str) -> KeyStore:
     """Return a copy of the key store in which these backing keys no longer belong to any KMS key."""
     return structs.replace(store, keys={name: bound_key for name, bound_key in store.keys.items() if name not in keys})
 
 
-def iter_live_bindings(store: KeyStore) -> Iterator[KeyBinding]:
+def iter_backing_keys_in_use(store: KeyStore) -> Iterator[KeyBinding]:
     """Yield each backing key with the ARN of its KMS key, unless that key is known to be deleted or shredded."""
     for key, bound_key in store.keys.items():
         if not bound_key.ended:

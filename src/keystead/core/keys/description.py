@@ -63,7 +63,7 @@ def get_deprecated_key_spec(spec: shapes.KeySpec) -> shapes.CustomerMasterKeySpe
     return _DEPRECATED_KEY_SPECS.get(spec)
 
 
-def get_visible_material_id(metadata: KeyMetadata, version: KeyVersion) -> str | None:
+def get_material_id_for_response(metadata: KeyMetadata, version: KeyVersion) -> str | None:
     """Return the key material id for responses; None unless the key is a symmetric encryption key."""
     return version.material_id.hex() if metadata.spec == SYMMETRIC_DEFAULT else None
 
@@ -72,7 +72,7 @@ def _get_current_material_id(metadata: KeyMetadata) -> str | None:
     """Return the id of the newest material, unless the key is in a custom key store or still being created."""
     if metadata.external_backing_key is not None or not metadata.versions or metadata.state == "Creating":
         return None
-    return get_visible_material_id(metadata, metadata.newest_version)
+    return get_material_id_for_response(metadata, metadata.newest_version)
 
 
 def build_expiration_members(expires: int) -> dict[str, Any]:
@@ -96,7 +96,7 @@ def _build_key_store_members(metadata: KeyMetadata) -> dict[str, Any]:
     if metadata.store is None:
         return {}
     members: dict[str, Any] = {"custom_key_store_id": metadata.store.store}
-    if metadata.is_in_hsms:
+    if metadata.is_in_domain_hsms:
         return members
     if metadata.store.cluster:
         return members | {"cloud_hsm_cluster_id": metadata.store.cluster}

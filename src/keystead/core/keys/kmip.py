@@ -45,7 +45,7 @@ def get_owner_name(user: str) -> str:
     return user.rpartition("/")[2].lower()
 
 
-def is_callers_object(metadata: KeyMetadata, claims: SharedClaims) -> bool:
+def is_kmip_object_of_caller(metadata: KeyMetadata, claims: SharedClaims) -> bool:
     """Whether the key protects a KMIP object that belongs to the caller and has not been destroyed."""
     return (
         metadata.kmip is not None
@@ -59,7 +59,7 @@ def compute_name_digest(name: str) -> bytes:
     return sha256(name.encode())
 
 
-def format_name_entry(owner: str, name_digest: bytes) -> AliasName:
+def format_name_index_entry(owner: str, name_digest: bytes) -> AliasName:
     """Return the database index entry for looking up a KMIP object by its name.
 
     Index entries are unique, so an owner cannot have two objects with the same name.
@@ -67,7 +67,7 @@ def format_name_entry(owner: str, name_digest: bytes) -> AliasName:
     return AliasName(f"{KMIP_INDEX_PREFIX}{owner}/name/{name_digest.hex()}")
 
 
-def format_object_entry(owner: str, key_id: str) -> AliasName:
+def format_owner_index_entry(owner: str, key_id: str) -> AliasName:
     """Return the database index entry through which a KMIP object is found when its owner's objects are listed."""
     return AliasName(f"{KMIP_INDEX_PREFIX}{owner}/object/{key_id}")
 
@@ -77,8 +77,8 @@ def list_index_entries(metadata: KeyMetadata) -> tuple[AliasName, ...]:
     kmip = metadata.kmip
     if kmip is None or _is_destroyed(metadata):
         return ()
-    names = [format_name_entry(kmip.owner, digest) for digest in kmip.names]
-    return (*names, format_object_entry(kmip.owner, metadata.key_id))
+    names = [format_name_index_entry(kmip.owner, digest) for digest in kmip.names]
+    return (*names, format_owner_index_entry(kmip.owner, metadata.key_id))
 
 
 def build_index_changes(before: KeyMetadata | None, after: KeyMetadata) -> tuple[AliasChange, ...]:

@@ -21,16 +21,21 @@ METADATA_FORMAT_2: Final = 2
 METADATA_FORMAT_3: Final = 3
 METADATA_FORMAT_4: Final = 4
 METADATA_FORMAT_5: Final = 5
-_OMITTED_FIELD_COUNTS: Final = {METADATA_FORMAT_1: 5, METADATA_FORMAT_2: 4, METADATA_FORMAT_3: 2, METADATA_FORMAT_4: 1}
+_OMITTED_FIELD_COUNT_BY_FORMAT: Final = {
+    METADATA_FORMAT_1: 5,
+    METADATA_FORMAT_2: 4,
+    METADATA_FORMAT_3: 2,
+    METADATA_FORMAT_4: 1,
+}
 """How many trailing fields each format omits, of those from ``left_under`` to ``kmip``."""
-MAX_SIGNERS: Final = 2
+MAX_SIGNERS_PER_KEY: Final = 2
 EXTERNAL_ORIGIN: Final = "EXTERNAL"
 """The origin of keys with imported material."""
 KEY_STORE_ORIGINS: Final[frozenset[shapes.OriginType]] = frozenset(("AWS_CLOUDHSM", "EXTERNAL_KEY_STORE"))
 """Origins of keys in a custom key store; each is also the name of a key store type."""
 DOMAIN_HSM_STORE_ID: Final = "hsm"
 """The id of the built-in custom key store of a domain whose members are all HSMs; it stands for those members."""
-PENDING_VERSION: Final = 0
+PENDING_VERSION_NUMBER: Final = 0
 """The version number of material that is waiting to become the next version."""
 AttachmentDigest: TypeAlias = Annotated[bytes, msgspec.Meta(max_length=32)]
 """SHA-256 of an attachment; empty if the key has none."""
@@ -148,7 +153,7 @@ HANDOVER_STARTED_MARKER: Final = b"\x00"
 """A value of ``Suspension.lock``: the owner was given the encrypted key material, and Keystead still has a copy."""
 HANDOVER_CONFIRMED_MARKER: Final = b"\x01"
 """A value of ``Suspension.lock``: only the owner has the encrypted key material."""
-_MIN_SUSPENSION_LOCK_BYTES: Final = 384
+_MIN_RSA_CIPHERTEXT_BYTES: Final = 384
 """Minimum size of ``Suspension.lock`` after SuspendKey: one ciphertext of a 3072-bit RSA key."""
 
 
@@ -185,7 +190,7 @@ class Suspension(msgspec.Struct, frozen=True, array_like=True, gc=False):
         return self.lock in {HANDOVER_STARTED_MARKER, HANDOVER_CONFIRMED_MARKER}
 
 
-class KmipBinding(msgspec.Struct, frozen=True, array_like=True, kw_only=True, gc=False):
+class KmipObjectMetadata(msgspec.Struct, frozen=True, array_like=True, kw_only=True, gc=False):
     """The KMIP object that a key protects. It is set when the key is created, and cannot be added later."""
 
     owner: Annotated[str, msgspec.Meta(min_length=1, max_length=64)]
@@ -264,12 +269,12 @@ class KeyMetadata(msgspec.Struct, frozen=True, array_like=True, kw_only=True, gc
     """
     rekeyed_from: KeyId | None = None
     """If ReKey created this key: the source key, from which it inherited its policy and tags."""
-    signers: Annotated[tuple[Bytes32, ...], msgspec.Meta(max_length=MAX_SIGNERS)] = ()
+    signers: Annotated[tuple[Bytes32, ...], msgspec.Meta(max_length=MAX_SIGNERS_PER_KEY)] = ()
     """Sorted SHA-256 digests of public keys, one of which must sign each request that uses or changes the key.
 
     The signers never change. If there are none, it is enough that the authentication service has verified the request.
     """
-    kmip: KmipBinding | None = None
+    kmip: KmipObjectMetadata | None = None
     """Set if the key protects a KMIP object. The KMIP service can reach only such keys, and nothing else uses them."""
 
     @property
@@ -278,7 +283,7 @@ class KeyMetadata(msgspec.Struct, frozen=True, array_like=True, kw_only=True, gc
         return key_arn(self.region, self.account, self.key_id)
 
     @property
-    def is_in_hsms(self) -> bool:
+    def is_in_domain_hsms(self) -> bool:
         """Whether the key material exists only in the domain's own hardware security modules."""
         return self.store is not None and self.store.store == DOMAIN_HSM_STORE_ID
 
@@ -288,7 +293,7 @@ class KeyMetadata(msgspec.Struct, frozen=True, array_like=True, kw_only=True, gc
 
         It is also None for a key whose material is in the domain's own hardware security modules.
         """
-        return None if self.is_in_hsms else self.store
+        return None if self.is_in_domain_hsms else self.store
 
     @property
     def is_replica(self) -> bool:
@@ -316,7 +321,7 @@ class KeyMetadata(msgspec.Struct, frozen=True, array_like=True, kw_only=True, gc
 
     def get_version(self, number: int) -> KeyVersion | None:
         """Return the version of that number (0: the pending one), or None."""
-        if number == PENDING_VERSION:
+        if number == PENDING_VERSION_NUMBER:
             return self.pending
         return self.versions[number - 1] if 1 <= number <= len(self.versions) else None
 
@@ -327,7 +332,7 @@ class KeyMetadata(msgspec.Struct, frozen=True, array_like=True, kw_only=True, gc
         (number 0).
         """
         has_pending = self.multi_region is not None and self.pending is not None and self.pending.has_material
-        return PENDING_VERSION if has_pending and number == len(self.versions) + 1 else number
+        return PENDING_VERSION_NUMBER if has_pending and number == len(self.versions) + 1 else number
 
     def get_attachment_digest(self, kind: str) -> bytes:
         """Return the SHA-256 of the key's policy, tags, grants or other attachment; empty if the key has none."""
@@ -351,7 +356,7 @@ def get_required_format_level(metadata: KeyMetadata) -> int:
         version.has_material for version in metadata.all_versions
     )
     is_handed_over = metadata.suspended is not None and metadata.suspended.is_handed_over
-    is_new = is_handed_over or metadata.is_in_hsms or metadata.format != METADATA_FORMAT_1
+    is_new = is_handed_over or metadata.is_in_domain_hsms or metadata.format != METADATA_FORMAT_1
     if metadata.kmip is not None:
         return 4
     if metadata.signers:
@@ -381,7 +386,7 @@ def _encode_array(metadata: KeyMetadata) -> bytes:
     Those fields are empty, so each takes exactly one byte at the end of the encoding.
     """
     encoded = _encoder.encode(metadata)
-    missing = _OMITTED_FIELD_COUNTS.get(metadata.format, 0)
+    missing = _OMITTED_FIELD_COUNT_BY_FORMAT.get(metadata.format, 0)
     if not missing:
         return encoded
     size = int.from_bytes(encoded[1:_ARRAY_HEADER_BYTES], "big")
@@ -420,7 +425,7 @@ def _is_consistent(metadata: KeyMetadata) -> bool:
     rule_ok = metadata.rule is None or metadata.rule.age > 0 or metadata.rule.unused > 0
     store_ok = (metadata.store is not None) is (metadata.origin in KEY_STORE_ORIGINS)
     suspended = metadata.suspended
-    has_lock = suspended is None or suspended.is_handed_over or len(suspended.lock) >= _MIN_SUSPENSION_LOCK_BYTES
+    has_lock = suspended is None or suspended.is_handed_over or len(suspended.lock) >= _MIN_RSA_CIPHERTEXT_BYTES
     if metadata.format != _get_oldest_format(metadata) or not has_lock or not _are_sorted_and_unique(metadata.signers):
         return False
     return (
@@ -447,7 +452,7 @@ def _has_valid_versions(metadata: KeyMetadata) -> bool:
     """
     related = metadata.multi_region is not None
     if metadata.pending is not None and (
-        metadata.pending.number != PENDING_VERSION or not (metadata.pending.has_material or related)
+        metadata.pending.number != PENDING_VERSION_NUMBER or not (metadata.pending.has_material or related)
     ):
         return False
     if metadata.origin != EXTERNAL_ORIGIN:
@@ -455,7 +460,7 @@ def _has_valid_versions(metadata: KeyMetadata) -> bool:
     return True
 
 
-def get_end_date(metadata: KeyMetadata) -> int:
+def get_destruction_date(metadata: KeyMetadata) -> int:
     """Return when the key will be deleted or shredded, in milliseconds since the epoch; 0 for never.
 
     For a rule that destroys unused keys, idle time counts from the last recorded use, or from when the rule took

@@ -18,7 +18,7 @@ from keystead.core.keys.record import (
     KMIP_VALUE_ATTACHMENT,
     PUBLIC_KEY_ATTACHMENT,
     KeyChange,
-    TokenChange,
+    KeyTokenChange,
     VerifiedKeyRecord,
     compute_attachment_digest,
 )
@@ -27,7 +27,11 @@ from keystead.core.replication.shared import mark_for_replication
 from keystead.primitives.digest import sha256
 
 NO_ATTACHMENTS: Final[Mapping[str, bytes]] = {}
-_ATTACHMENTS_WITH_NESTED_DIGEST: Final = (PUBLIC_KEY_ATTACHMENT, KMIP_VALUE_ATTACHMENT, KMIP_ATTRIBUTES_ATTACHMENT)
+_ATTACHMENTS_WITHOUT_OWN_DIGEST_FIELD: Final = (
+    PUBLIC_KEY_ATTACHMENT,
+    KMIP_VALUE_ATTACHMENT,
+    KMIP_ATTRIBUTES_ATTACHMENT,
+)
 """Attachments whose digest is not a top-level metadata field. The caller stores it, either as a key version's material
 id or in ``KeyMetadata.kmip``.
 """
@@ -49,7 +53,7 @@ def build_next_state(
     vault: Vault,
     key: VerifiedKeyRecord,
     *,
-    tokens: tuple[TokenChange, ...] = (),
+    tokens: tuple[KeyTokenChange, ...] = (),
     attachments: Mapping[str, bytes] = NO_ATTACHMENTS,
     removed: tuple[int, ...] = (),
     **fields: Any,  # noqa: ANN401, fields of KeyMetadata by name
@@ -72,7 +76,7 @@ def build_next_state(
     )
 
 
-def build_token_digest_fields(metadata: KeyMetadata, tokens: tuple[TokenChange, ...]) -> dict[str, Any]:
+def build_token_digest_fields(metadata: KeyMetadata, tokens: tuple[KeyTokenChange, ...]) -> dict[str, Any]:
     """Return the metadata changes that record the digests of these key tokens."""
     digests = {token.version: sha256(token.token) for token in tokens}
 
@@ -90,7 +94,7 @@ def write_metadata(
     metadata: KeyMetadata,
     *,
     replaced: VerifiedKeyRecord | None = None,
-    tokens: tuple[TokenChange, ...] = (),
+    tokens: tuple[KeyTokenChange, ...] = (),
     attachments: Mapping[str, bytes] = NO_ATTACHMENTS,
     removed: tuple[int, ...] = (),
     revives: bool = False,
@@ -107,7 +111,7 @@ def write_metadata(
     digests: dict[str, Any] = {
         kind: compute_attachment_digest(content)
         for kind, content in attachments.items()
-        if kind not in _ATTACHMENTS_WITH_NESTED_DIGEST
+        if kind not in _ATTACHMENTS_WITHOUT_OWN_DIGEST_FIELD
     }
     metadata = replace(metadata, **digests)
     sealed = vault.seal_metadata(encode_metadata(metadata))

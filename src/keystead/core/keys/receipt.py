@@ -11,7 +11,7 @@ from typing import Annotated, Final
 import msgspec
 from msgspec import Meta
 
-from keystead.core.domain.state import DomainKeyHolder, DomainState, DroppedKey, HolderStatus, Version
+from keystead.core.domain.state import DomainState, DroppedKey, SealingKeyRecord, SealingKeyStatus, Version
 from keystead.core.encoding import Bytes16, Bytes32, DocumentCodec
 from keystead.core.keys.record import VerifiedKeyRecord
 from keystead.core.keys.shredding import ShreddingProgress, compute_shredding_progress, list_domain_keys_between
@@ -38,7 +38,7 @@ class DestroyedMaterial(msgspec.Struct, frozen=True, array_like=True):
     """Every domain key that may have sealed the material, oldest first."""
 
 
-class ReceiptBody(msgspec.Struct, frozen=True, array_like=True):
+class ShreddingReceiptBody(msgspec.Struct, frozen=True, array_like=True):
     """The statement that every member signs."""
 
     domain: Bytes32
@@ -54,7 +54,7 @@ class ReceiptBody(msgspec.Struct, frozen=True, array_like=True):
     head: Bytes32
     """SHA-256 of the encrypted key metadata that marks the key for shredding."""
     materials: tuple[DestroyedMaterial, ...]
-    holders: tuple[DomainKeyHolder, ...]
+    holders: tuple[SealingKeyRecord, ...]
     """Every module public key to which one of these domain keys was ever encrypted, in the order of the domain state.
     """
     given_up: str
@@ -63,13 +63,15 @@ class ReceiptBody(msgspec.Struct, frozen=True, array_like=True):
     """
 
     @property
-    def outstanding_holders(self) -> tuple[DomainKeyHolder, ...]:
+    def undestroyed_sealing_keys(self) -> tuple[SealingKeyRecord, ...]:
         """The security modules' private keys that may still exist and could indirectly decrypt the material.
 
         Shredding is complete if there are none.
         """
         return tuple(
-            holder for holder in self.holders if holder.fate not in {HolderStatus.RENEWED, HolderStatus.DESTROYED}
+            holder
+            for holder in self.holders
+            if holder.fate not in {SealingKeyStatus.RENEWED, SealingKeyStatus.DESTROYED}
         )
 
 
@@ -87,7 +89,9 @@ class Receipt(msgspec.Struct, frozen=True, array_like=True):
     signatures: tuple[ReceiptSignature, ...]
 
 
-RECEIPT_BODY_CODEC: Final[DocumentCodec[ReceiptBody]] = DocumentCodec(ReceiptBody, "keystead shredding receipt body", 1)
+RECEIPT_BODY_CODEC: Final[DocumentCodec[ShreddingReceiptBody]] = DocumentCodec(
+    ShreddingReceiptBody, "keystead shredding receipt body", 1
+)
 RECEIPT_CODEC: Final[DocumentCodec[Receipt]] = DocumentCodec(Receipt, "keystead shredding receipt", 1)
 
 
@@ -108,7 +112,7 @@ def build_receipt_body(key: VerifiedKeyRecord, state: DomainState, token: bytes)
             f"the primary key in {progress.awaited_region} has not acknowledged that this key was shredded, "
             "and may still send its material"
         )
-    body = ReceiptBody(
+    body = ShreddingReceiptBody(
         domain=state.domain,
         version=state.version,
         token=token,
@@ -142,7 +146,7 @@ def encode_receipt(body: bytes, signatures: Iterable[ReceiptSignature]) -> bytes
     return RECEIPT_CODEC.encode(Receipt(body, tuple(sorted(signatures, key=lambda signature: signature.member))))
 
 
-def verify_receipt(encoded: bytes, states: Mapping[bytes, DomainState]) -> ReceiptBody:
+def verify_receipt(encoded: bytes, states: Mapping[bytes, DomainState]) -> ShreddingReceiptBody:
     """Verify a receipt against the domain's history, and return its body.
 
     ``states`` maps token digests to the verified states of the domain, from the genesis on.
@@ -153,7 +157,7 @@ def verify_receipt(encoded: bytes, states: Mapping[bytes, DomainState]) -> Recei
     state = states.get(body.token)
     if state is None or (state.domain, state.version) != (body.domain, body.version):
         raise ReceiptRefused("the receipt refers to a domain version that is not in the domain's verified history")
-    _check_history(body, state)
+    _check_against_domain_history(body, state)
     _check_signatures(receipt, state)
     return body
 
@@ -166,7 +170,7 @@ def _require_dropped_domain_keys(progress: ShreddingProgress, version: int) -> t
     return dropped
 
 
-def _check_history(body: ReceiptBody, state: DomainState) -> None:
+def _check_against_domain_history(body: ShreddingReceiptBody, state: DomainState) -> None:
     if not body.materials:
         raise ReceiptRefused("the receipt lists no key material")
     for version in body.materials:
@@ -174,7 +178,7 @@ def _check_history(body: ReceiptBody, state: DomainState) -> None:
     keys = {DomainKeyId(key.id) for version in body.materials for key in version.domain_keys}
     # Stops a receipt from claiming complete destruction by omitting a module that could still open a domain key.
     if body.holders != tuple(
-        holder for holder in state.holders if any(holder in state.list_holders(key) for key in keys)
+        holder for holder in state.holders if any(holder in state.list_sealing_keys_for_domain_key(key) for key in keys)
     ):
         raise ReceiptRefused(
             "the security modules that the receipt lists as having had the domain keys differ from the domain's history"

@@ -62,7 +62,7 @@ class KeyChange(msgspec.Struct, frozen=True, array_like=True):
     """SHA-256 of the sealed metadata that this change replaces; empty for a new key."""
     head: bytes
     head_domain_key: DomainKeyId
-    tokens: tuple["TokenChange", ...] = ()
+    tokens: tuple["KeyTokenChange", ...] = ()
     """Key tokens to add, or to replace by rewrapped ones."""
     attachments: dict[str, bytes] = {}
     """Attachments to replace."""
@@ -76,7 +76,7 @@ class KeyChange(msgspec.Struct, frozen=True, array_like=True):
     """Whether the key may need replication or a follow-up step. Rewrapping leaves the stored flag unchanged."""
 
 
-class TokenChange(msgspec.Struct, frozen=True, array_like=True):
+class KeyTokenChange(msgspec.Struct, frozen=True, array_like=True):
     """A new or rewrapped key token."""
 
     version: int

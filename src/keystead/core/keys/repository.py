@@ -83,7 +83,7 @@ class KeyWriter(Protocol):
         """
 
 
-class DomainKeyFence(Protocol):
+class DomainKeyWriteFence(Protocol):
     """Controls which domain keys new records may be sealed under. Only the coordinator uses this interface."""
 
     async def allow_writes(self, domain_key: DomainKeyId, now: int) -> None:

@@ -15,7 +15,7 @@ from keystead.core.encoding import Bytes16, Bytes32, DocumentCodec
 from keystead.core.keys.attachments import decode_aliases
 from keystead.core.keys.imported import find_expired_versions, remove_material
 from keystead.core.keys.kmip import list_index_entries
-from keystead.core.keys.metadata import KeyMetadata, get_end_date
+from keystead.core.keys.metadata import KeyMetadata, get_destruction_date
 from keystead.core.keys.next_state import build_next_state
 from keystead.core.keys.record import (
     ALIASES_ATTACHMENT,
@@ -33,7 +33,7 @@ from keystead.primitives.labels import Label
 from keystead.primitives.signatures import IdentityKey, verify
 
 
-class ExpiryStatement(msgspec.Struct, frozen=True, array_like=True):
+class ExpiryConfirmation(msgspec.Struct, frozen=True, array_like=True):
     """A module's signed confirmation that, by its clock, a key's deletion or expiry date has passed."""
 
     domain: Bytes32
@@ -45,13 +45,17 @@ class ExpiryStatement(msgspec.Struct, frozen=True, array_like=True):
     signature: bytes
 
 
-EXPIRY_STATEMENT_CODEC: Final[DocumentCodec[ExpiryStatement]] = DocumentCodec(ExpiryStatement, "keystead end due", 1)
+EXPIRY_CONFIRMATION_CODEC: Final[DocumentCodec[ExpiryConfirmation]] = DocumentCodec(
+    ExpiryConfirmation, "keystead end due", 1
+)
 
 
 def get_latest_due_date(metadata: KeyMetadata, now: int) -> int:
     """Return the latest deletion or expiry date that has passed; raises EndNotDue if none has."""
     end_dates = (
-        () if metadata.shredded else (get_end_date(metadata), *(version.expires for version in metadata.all_versions))
+        ()
+        if metadata.shredded
+        else (get_destruction_date(metadata), *(version.expires for version in metadata.all_versions))
     )
     past_dates = [due_date for due_date in end_dates if 0 < due_date <= now]
     if not past_dates:
@@ -59,7 +63,7 @@ def get_latest_due_date(metadata: KeyMetadata, now: int) -> int:
     return max(past_dates)
 
 
-def sign_expiry_statement(
+def sign_expiry_confirmation(
     domain: bytes, key: VerifiedKeyRecord, now: int, member: ModuleId, identity: IdentityKey
 ) -> bytes:
     """Return this module's signed confirmation that a key's deletion or expiry date has passed.
@@ -69,10 +73,10 @@ def sign_expiry_statement(
     due_date = get_latest_due_date(key.metadata, now)
     digest = sha256(key.sealed)
     signature = identity.sign(Label.END_DUE, _encode_signed_content(domain, digest, due_date, member))
-    return EXPIRY_STATEMENT_CODEC.encode(ExpiryStatement(domain, digest, due_date, member, signature))
+    return EXPIRY_CONFIRMATION_CODEC.encode(ExpiryConfirmation(domain, digest, due_date, member, signature))
 
 
-def verify_expiry_statement(
+def verify_expiry_confirmation(
     state: DomainState, key: VerifiedKeyRecord, statement: bytes, member: ModuleId, now: int
 ) -> int:
     """Verify another module's signed confirmation that a key's deletion or expiry date has passed.
@@ -86,7 +90,7 @@ def verify_expiry_statement(
         return due_here
     if not statement:
         raise NotAgreed("a second security module must confirm that the scheduled deletion is due")
-    due_statement = EXPIRY_STATEMENT_CODEC.decode(statement)
+    due_statement = EXPIRY_CONFIRMATION_CODEC.decode(statement)
     expected = (state.domain, sha256(key.sealed))
     # Stops a module from agreeing with itself, and stops the replay of a statement after the key has changed, for
     # example after its deletion was cancelled.
@@ -110,7 +114,7 @@ def build_deletion_or_expiry_change(vault: Vault, key: VerifiedKeyRecord, due_da
 
     Two modules must have agreed that this date has passed.
     """
-    if 0 < get_end_date(key.metadata) <= due_date:
+    if 0 < get_destruction_date(key.metadata) <= due_date:
         return _build_deletion_change(vault, key, now)
     removed = find_expired_versions(key.metadata, due_date)
     return KeyTransaction(
@@ -124,17 +128,17 @@ def build_deletion_or_expiry_change(vault: Vault, key: VerifiedKeyRecord, due_da
 
 def _build_deletion_change(vault: Vault, key: VerifiedKeyRecord, now: int) -> KeyTransaction:
     change = build_next_state(
-        vault, key, attachments=build_emptied_attachments(key.metadata), **build_marked_for_shredding_fields(now)
+        vault, key, attachments=build_empty_aliases_and_grants(key.metadata), **build_shredded_key_fields(now)
     )
     return KeyTransaction((change,), build_alias_removals(key))
 
 
-def build_marked_for_shredding_fields(marked: int) -> dict[str, Any]:
+def build_shredded_key_fields(marked: int) -> dict[str, Any]:
     """Return the metadata changes that mark a key for shredding at the time ``marked``."""
     return {"shredded": marked, "state": "Disabled", "deletion": 0, "deletion_window": 0, "rule": None}
 
 
-def build_emptied_attachments(metadata: KeyMetadata) -> dict[str, bytes]:
+def build_empty_aliases_and_grants(metadata: KeyMetadata) -> dict[str, bytes]:
     """Return empty alias and grant lists for a key that is being deleted or shredded."""
     return {kind: b"" for kind in (ALIASES_ATTACHMENT, GRANTS_ATTACHMENT) if metadata.get_attachment_digest(kind)}
 

@@ -19,7 +19,7 @@ from typing import Final, TypeAlias
 
 import msgspec
 
-from keystead.core.domain.state import DomainKeyEntry, DomainKeyHolder, DomainState, DroppedKey, HolderStatus
+from keystead.core.domain.state import DomainKeyEntry, DomainState, DroppedKey, SealingKeyRecord, SealingKeyStatus
 from keystead.core.keys.metadata import EXTERNAL_ORIGIN, HANDOVER_STARTED_MARKER, KeyMetadata, KeyVersion
 from keystead.core.protocols.aws_json.extension import ShreddingStatus, SuspensionStatus
 from keystead.core.replication.shared import get_primary_to_notify_of_deletion
@@ -59,7 +59,7 @@ class ShreddingProgress(msgspec.Struct, frozen=True):
     This includes domain keys that were added while a multi-Region primary key could still send the material here, or
     while it was stored as a pending version.
     """
-    holders: tuple[DomainKeyHolder, ...]
+    holders: tuple[SealingKeyRecord, ...]
     """Every module public key to which one of these domain keys was ever encrypted, in the order of the domain state.
     """
     awaited_region: Region | None
@@ -95,7 +95,7 @@ def compute_shredding_progress(
         )
         for version in metadata.all_versions
     }
-    holders = find_holders(state, chain.from_iterable(domain_keys_to_drop.values()))
+    holders = find_module_keys_with_access(state, chain.from_iterable(domain_keys_to_drop.values()))
     found = {version: _get_known_domain_key(state, domain_key) for version, domain_key in token_domain_keys.items()}
     status = _get_shredding_status(metadata, domain_keys_to_drop, holders, awaited)
     return ShreddingProgress(status, found, domain_keys_to_drop, holders, awaited, given_up)
@@ -118,7 +118,7 @@ def find_domain_keys_that_sealed_material(
         dropped_later: list[KnownDomainKey] = [
             entry for entry in state.dropped if entry.dropped_version > first.added_version
         ]
-        first = min([*dropped_later, *state.domain_keys], key=_get_added_version)
+        first = min([*dropped_later, *state.domain_keys], key=_get_domain_version_when_added)
     return list_domain_keys_between(state, DomainKeyId(first.id), *last)
 
 
@@ -145,16 +145,22 @@ def list_domain_keys_between(state: DomainState, first: DomainKeyId, *last: Doma
     return tuple(found)
 
 
-def find_holders(state: DomainState, domain_keys: Iterable[KnownDomainKey]) -> tuple[DomainKeyHolder, ...]:
+def find_module_keys_with_access(
+    state: DomainState, domain_keys: Iterable[KnownDomainKey]
+) -> tuple[SealingKeyRecord, ...]:
     """Return every module public key to which one of these domain keys was ever encrypted, oldest first."""
     domain_key_ids = {DomainKeyId(domain_key.id) for domain_key in domain_keys}
-    return tuple(holder for holder in state.holders if any(holder in state.list_holders(key) for key in domain_key_ids))
+    return tuple(
+        holder
+        for holder in state.holders
+        if any(holder in state.list_sealing_keys_for_domain_key(key) for key in domain_key_ids)
+    )
 
 
-def are_domain_keys_destroyed(domain_keys: Iterable[KnownDomainKey], holders: Iterable[DomainKeyHolder]) -> bool:
+def are_domain_keys_destroyed(domain_keys: Iterable[KnownDomainKey], holders: Iterable[SealingKeyRecord]) -> bool:
     """Whether data that was encrypted under these domain keys can never be decrypted again."""
     dropped = all(isinstance(domain_key, DroppedKey) for domain_key in domain_keys)
-    return dropped and all(holder.fate in {HolderStatus.RENEWED, HolderStatus.DESTROYED} for holder in holders)
+    return dropped and all(holder.fate in {SealingKeyStatus.RENEWED, SealingKeyStatus.DESTROYED} for holder in holders)
 
 
 def _get_known_domain_key(state: DomainState, domain_key: DomainKeyId) -> KnownDomainKey:
@@ -170,7 +176,7 @@ def _get_known_domain_key(state: DomainState, domain_key: DomainKeyId) -> KnownD
 def _get_shredding_status(
     metadata: KeyMetadata,
     domain_keys_to_drop: Mapping[int, tuple[KnownDomainKey, ...]],
-    holders: tuple[DomainKeyHolder, ...],
+    holders: tuple[SealingKeyRecord, ...],
     awaited: Region | None,
 ) -> ShreddingStatus:
     if not metadata.shredded:
@@ -188,7 +194,7 @@ class SuspensionProgress(msgspec.Struct, frozen=True):
     status: SuspensionStatus
     domain_keys: tuple[KnownDomainKey, ...]
     """The domain keys that may have sealed those copies; empty if the key is not suspended."""
-    holders: tuple[DomainKeyHolder, ...]
+    holders: tuple[SealingKeyRecord, ...]
     """Every module public key to which one of these domain keys was ever encrypted."""
 
 
@@ -202,15 +208,15 @@ def compute_suspension_progress(metadata: KeyMetadata, state: DomainState) -> Su
         for version in metadata.versions
         for domain_key in find_domain_keys_that_sealed_material(metadata, version, state, last)
     }
-    all_domain_keys = tuple(sorted(domain_keys, key=_get_added_version))
-    holders = find_holders(state, all_domain_keys)
+    all_domain_keys = tuple(sorted(domain_keys, key=_get_domain_version_when_added))
+    holders = find_module_keys_with_access(state, all_domain_keys)
     is_complete = metadata.suspended.lock != HANDOVER_STARTED_MARKER and are_domain_keys_destroyed(
         all_domain_keys, holders
     )
     return SuspensionProgress("SUSPEND_COMPLETE" if is_complete else "SUSPEND_PENDING", all_domain_keys, holders)
 
 
-def _get_added_version(domain_key: KnownDomainKey) -> int:
+def _get_domain_version_when_added(domain_key: KnownDomainKey) -> int:
     return domain_key.added_version
 
 

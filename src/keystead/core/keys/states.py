@@ -9,7 +9,7 @@ from types import MappingProxyType
 from typing import Final, TypeAlias
 
 from keystead.core.keys.imported import has_all_material
-from keystead.core.keys.metadata import EXTERNAL_ORIGIN, KeyMetadata, get_end_date
+from keystead.core.keys.metadata import EXTERNAL_ORIGIN, KeyMetadata, get_destruction_date
 from keystead.core.protocols.aws_json.shapes import KeyState
 from keystead.core.replication.shared import lacks_pending_material
 from keystead.errors import ServiceError
@@ -41,15 +41,15 @@ def allow_only_in_states(*allowed: KeyState) -> RejectingStates:
 
 
 ANY_STATE_RULE: Final = allow_only_in_states(*KEY_STATES)
-KEY_USE_RULE: Final = allow_only_in_states("Enabled", "Updating")
+CRYPTO_OPERATION_STATE_RULE: Final = allow_only_in_states("Enabled", "Updating")
 """For operations that use key material."""
-METADATA_CHANGE_RULE: Final = allow_only_in_states(
+METADATA_CHANGE_STATE_RULE: Final = allow_only_in_states(
     "Enabled", "Disabled", "PendingImport", "Unavailable", "Creating", "Updating"
 )
 """For changes of a key's aliases, tags or description."""
 ENABLE_DISABLE_RULE: Final = allow_only_in_states("Enabled", "Disabled", "Unavailable")
 """For EnableKey and DisableKey."""
-ROTATION_RULE: Final = allow_only_in_states("Enabled", "PendingImport", "Unavailable", "Updating")
+ROTATION_STATE_RULE: Final = allow_only_in_states("Enabled", "PendingImport", "Unavailable", "Updating")
 """For automatic rotation. Keys with imported material or in custom key stores cannot rotate automatically, but the
 operations' handlers check that, not this rule.
 """
@@ -81,16 +81,16 @@ def check_key_state(
         raise ServiceError(code, f"{metadata.arn} is {description}.")
 
 
-def has_ended(metadata: KeyMetadata, now: int) -> bool:
+def is_deleted_or_shredded(metadata: KeyMetadata, now: int) -> bool:
     """Whether the key no longer exists for callers: it was deleted or shredded, or the date for that has passed."""
-    return metadata.shredded > 0 or 0 < get_end_date(metadata) <= now
+    return metadata.shredded > 0 or 0 < get_destruction_date(metadata) <= now
 
 
 def is_state_determined_by_metadata(metadata: KeyMetadata) -> bool:
     """Whether the key's state depends on its metadata alone, not on time or a key store."""
     return (
         metadata.external_backing_key is None
-        and get_end_date(metadata) == 0
+        and get_destruction_date(metadata) == 0
         and not any(version.expires for version in metadata.all_versions)
     )
 

@@ -10,7 +10,7 @@ from typing import Protocol
 import msgspec
 
 from keystead.core.keys.metadata import KeyMetadata, Suspension
-from keystead.core.keys.record import TokenChange, VerifiedKeyRecord
+from keystead.core.keys.record import KeyTokenChange, VerifiedKeyRecord
 from keystead.core.ports import Buffer
 from keystead.core.protocols.aws_json.shapes import DataKeyPairSpec
 from keystead.core.tokens.ciphertext_blob import CiphertextBlob
@@ -22,7 +22,7 @@ from keystead.primitives.secret import Secret
 class NewKeyToken(msgspec.Struct, frozen=True, gc=False):
     """New key material, encrypted under a domain key (a key token)."""
 
-    change: TokenChange
+    change: KeyTokenChange
     material_id: bytes
     """Identifies the material (``spec/key-record.md``, section 3); 32 bytes."""
     public_key: bytes = b""
@@ -73,18 +73,18 @@ class SuspendedMaterial(msgspec.Struct, frozen=True, gc=False):
     """SHA-256 of the owner's public key (SubjectPublicKeyInfo)."""
     lock: bytes
     """The key that encrypts the tokens' material, encrypted to that public key."""
-    tokens: tuple[TokenChange, ...]
+    tokens: tuple[KeyTokenChange, ...]
     """These replace all of the key's tokens."""
 
 
-class HandoverMaterial(msgspec.Struct, frozen=True, gc=False):
+class KeyMaterialForOwner(msgspec.Struct, frozen=True, gc=False):
     """A key split by HandOverKey: the owner gets the encrypted material, and Keystead keeps its decryption secret."""
 
     sealed_key: bytes
     """The encrypted key material, for the owner. It is useless without ``tokens``, and they are useless without it once
     the owner has confirmed receipt.
     """
-    tokens: tuple[TokenChange, ...]
+    tokens: tuple[KeyTokenChange, ...]
     """These replace all of the key's tokens. They can reproduce ``sealed_key`` until the owner confirms receipt."""
 
 
@@ -94,7 +94,7 @@ class KeyHandoverService(Protocol):
     Every method raises RecordError if a key token cannot be decrypted or belongs to another key.
     """
 
-    def begin(self, key: VerifiedKeyRecord) -> HandoverMaterial:
+    def encrypt_material_for_owner(self, key: VerifiedKeyRecord) -> KeyMaterialForOwner:
         """Encrypt the material of every key version, so that it can be given to the key's owner."""
 
     def recompute_sealed_key(self, key: VerifiedKeyRecord) -> bytes:
@@ -103,10 +103,10 @@ class KeyHandoverService(Protocol):
         This is possible until ``discard_sealed_key`` is called.
         """
 
-    def discard_sealed_key(self, key: VerifiedKeyRecord) -> tuple[TokenChange, ...]:
+    def discard_sealed_key(self, key: VerifiedKeyRecord) -> tuple[KeyTokenChange, ...]:
         """Return replacement key tokens from which the owner's copy of the key material cannot be recomputed."""
 
-    def restore_key_tokens(self, key: VerifiedKeyRecord, sealed_key: bytes) -> tuple[TokenChange, ...]:
+    def restore_key_tokens(self, key: VerifiedKeyRecord, sealed_key: bytes) -> tuple[KeyTokenChange, ...]:
         """Return usable key tokens, rebuilt from the encrypted material (``sealed_key``) that the owner sent back.
 
         Raises FormatError or SealError if that is not the material that was given out for this key.
@@ -142,7 +142,7 @@ class Vault(Protocol):
             RecordError: the key token was not supplied, or does not open for this key.
         """
 
-    def share_message_keys(self) -> AbstractContextManager[None]:
+    def reuse_derived_keys(self) -> AbstractContextManager[None]:
         """Use one derived AES key for all ciphertexts of a key version, until the ``with`` block ends.
 
         This is faster than deriving a key for each ciphertext, but anyone who sees the ciphertexts can tell that they
@@ -162,7 +162,7 @@ class Vault(Protocol):
     def generate_random(self, size: int) -> bytearray:
         """Return random bytes in a buffer that the caller wipes."""
 
-    def generate_token(self, metadata: KeyMetadata, version: int) -> NewKeyToken:
+    def generate_key_token(self, metadata: KeyMetadata, version: int) -> NewKeyToken:
         """Generate new key material, and return it encrypted under a domain key (as a key token).
 
         Raises:
@@ -196,7 +196,7 @@ class Vault(Protocol):
     def seal_material(self, metadata: KeyMetadata, version: int, material: PlaintextMaterial) -> NewKeyToken:
         """Encrypt imported or replicated key material under a domain key, and return the resulting key token."""
 
-    def promote_pending(self, key: VerifiedKeyRecord, version: int) -> TokenChange:
+    def promote_pending_material(self, key: VerifiedKeyRecord, version: int) -> KeyTokenChange:
         """Re-encrypt a key's pending material as the material of this version, and return the new key token.
 
         Raises:
@@ -211,7 +211,7 @@ class Vault(Protocol):
             RecordError: a key token was not supplied, or does not open for this key.
         """
 
-    def unlock(self, suspended: Suspension, private_key: bytes) -> Secret:
+    def decrypt_suspension_key(self, suspended: Suspension, private_key: bytes) -> Secret:
         """Decrypt the key that encrypts a suspended key's material, using the owner's private key.
 
         ``private_key`` is PKCS #8 in DER. The caller wipes the result.
@@ -222,7 +222,7 @@ class Vault(Protocol):
             ServiceError: ThrottlingException if the rate limit for validating RSA keys is exceeded.
         """
 
-    def reinstate(self, key: VerifiedKeyRecord, lock_key: Secret) -> tuple[TokenChange, ...]:
+    def reinstate(self, key: VerifiedKeyRecord, lock_key: Secret) -> tuple[KeyTokenChange, ...]:
         """Return usable key tokens for every version of a suspended key.
 
         Raises:

@@ -4,10 +4,10 @@ from typing import Any, Literal
 
 from msgspec.structs import replace
 
-from keystead.core.keys.metadata import DAY_MS, PENDING_VERSION, KeyMetadata, KeyVersion
+from keystead.core.keys.metadata import DAY_MS, PENDING_VERSION_NUMBER, KeyMetadata, KeyVersion
 from keystead.core.keys.next_state import build_next_state
-from keystead.core.keys.record import KeyTransaction, TokenChange, VerifiedKeyRecord
-from keystead.core.keys.states import get_effective_state, has_ended
+from keystead.core.keys.record import KeyTokenChange, KeyTransaction, VerifiedKeyRecord
+from keystead.core.keys.states import get_effective_state, is_deleted_or_shredded
 from keystead.core.keys.vault import NewKeyToken, Vault
 from keystead.errors import RecordError, RotationNotDue
 from keystead.primitives.digest import sha256
@@ -26,7 +26,7 @@ def require_rotation_due(metadata: KeyMetadata, now: int) -> None:
     if (
         not 0 < metadata.rotation_due <= now
         or get_effective_state(metadata, now) != "Enabled"
-        or has_ended(metadata, now)
+        or is_deleted_or_shredded(metadata, now)
     ):
         raise RotationNotDue("by this module's clock, the key is not due for rotation")
     if metadata.is_replica or metadata.pending is not None:
@@ -74,20 +74,20 @@ def build_key_version(
 
 def generate_next_version(
     vault: Vault, metadata: KeyMetadata, kind: Literal["AUTOMATIC", "ON_DEMAND"], now: int, name: str = ""
-) -> tuple[TokenChange, dict[str, Any]]:
+) -> tuple[KeyTokenChange, dict[str, Any]]:
     """Generate new material, and return its key token and the metadata changes.
 
     The material becomes the next version immediately. If the key has replicas, it is pending first, so that every
     region can decrypt with it before any region encrypts with it.
     """
-    number = PENDING_VERSION if metadata.replicas else metadata.newest_version.number + 1
-    new = vault.generate_token(metadata, number)
+    number = PENDING_VERSION_NUMBER if metadata.replicas else metadata.newest_version.number + 1
+    new = vault.generate_key_token(metadata, number)
     version = build_key_version(new, now, kind, name)
     fields: dict[str, Any] = {"pending": version} if metadata.replicas else {"versions": (*metadata.versions, version)}
     return new.change, fields
 
 
-def promote_pending_version(vault: Vault, key: VerifiedKeyRecord, now: int) -> tuple[TokenChange, dict[str, Any]]:
+def promote_pending_version(vault: Vault, key: VerifiedKeyRecord, now: int) -> tuple[KeyTokenChange, dict[str, Any]]:
     """Return the key token and the metadata changes that turn pending material into the next version.
 
     Raises RecordError if no material is pending, or its token was not supplied.
@@ -95,6 +95,6 @@ def promote_pending_version(vault: Vault, key: VerifiedKeyRecord, now: int) -> t
     metadata = key.metadata
     if metadata.pending is None:
         raise RecordError("the key has no pending material")
-    token = vault.promote_pending(key, len(metadata.versions) + 1)
+    token = vault.promote_pending_material(key, len(metadata.versions) + 1)
     version = replace(metadata.pending, number=token.version, token=sha256(token.token), created=now)
     return token, {"versions": (*metadata.versions, version), "pending": None}

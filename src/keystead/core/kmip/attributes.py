@@ -13,7 +13,7 @@ from keystead.core.kmip.ttlv import Item, ItemType
 from keystead.errors import KmipError
 
 ACTIVATION_DATE: Final = "Activation Date"
-ALGORITHM: Final = "Cryptographic Algorithm"
+CRYPTOGRAPHIC_ALGORITHM: Final = "Cryptographic Algorithm"
 ALWAYS_SENSITIVE: Final = "Always Sensitive"
 COMPROMISE_DATE: Final = "Compromise Date"
 COMPROMISE_OCCURRENCE_DATE: Final = "Compromise Occurrence Date"
@@ -22,13 +22,13 @@ DIGEST: Final = "Digest"
 EXTRACTABLE: Final = "Extractable"
 INITIAL_DATE: Final = "Initial Date"
 LAST_CHANGE_DATE: Final = "Last Change Date"
-LENGTH: Final = "Cryptographic Length"
+CRYPTOGRAPHIC_LENGTH: Final = "Cryptographic Length"
 LINK: Final = "Link"
 NAME: Final = "Name"
 NEVER_EXTRACTABLE: Final = "Never Extractable"
 OBJECT_TYPE: Final = "Object Type"
 ORIGINAL_CREATION_DATE: Final = "Original Creation Date"
-PARAMETERS: Final = "Cryptographic Parameters"
+CRYPTOGRAPHIC_PARAMETERS: Final = "Cryptographic Parameters"
 PROCESS_START_DATE: Final = "Process Start Date"
 PROTECT_STOP_DATE: Final = "Protect Stop Date"
 RANDOM_NUMBER_GENERATOR: Final = "Random Number Generator"
@@ -40,7 +40,7 @@ USAGE_MASK: Final = "Cryptographic Usage Mask"
 
 _MAX_NAME_CHARACTERS: Final = 256
 _UNINTERPRETED_TEXT_NAME_TYPE: Final = 1
-_PLACEHOLDER_NAMES: Final = frozenset({"Symmetric Key", "Secret Data", "Public Key", "Private Key"})
+_PYKMIP_DEFAULT_OBJECT_NAMES: Final = frozenset({"Symmetric Key", "Secret Data", "Public Key", "Private Key"})
 """PyKMIP sends one of these for every object that its caller did not name, so they cannot be unique."""
 
 
@@ -55,7 +55,7 @@ class AttributeMutability(Enum):
     """Only these attributes can also be deleted."""
 
 
-class Rule(NamedTuple):
+class AttributeRule(NamedTuple):
     """The protocol's rules for an attribute."""
 
     type: ItemType | None
@@ -65,40 +65,42 @@ class Rule(NamedTuple):
     since: Version = V1_0
 
 
-_CUSTOM_RULE: Final = Rule(None, AttributeMutability.ALWAYS, is_repeatable=True)
-RULES: Final = {
-    UNIQUE_IDENTIFIER: Rule(ItemType.TEXT_STRING, AttributeMutability.NEVER),
-    OBJECT_TYPE: Rule(ItemType.ENUMERATION, AttributeMutability.NEVER),
-    STATE: Rule(ItemType.ENUMERATION, AttributeMutability.NEVER),
-    DIGEST: Rule(ItemType.STRUCTURE, AttributeMutability.NEVER),
-    INITIAL_DATE: Rule(ItemType.DATE_TIME, AttributeMutability.NEVER),
-    LAST_CHANGE_DATE: Rule(ItemType.DATE_TIME, AttributeMutability.NEVER),
-    COMPROMISE_DATE: Rule(ItemType.DATE_TIME, AttributeMutability.NEVER),
-    COMPROMISE_OCCURRENCE_DATE: Rule(ItemType.DATE_TIME, AttributeMutability.NEVER),
-    REVOCATION_REASON: Rule(ItemType.STRUCTURE, AttributeMutability.NEVER),
-    RANDOM_NUMBER_GENERATOR: Rule(ItemType.STRUCTURE, AttributeMutability.NEVER, since=V1_3),
-    ALWAYS_SENSITIVE: Rule(ItemType.BOOLEAN, AttributeMutability.NEVER, since=V1_4),
-    NEVER_EXTRACTABLE: Rule(ItemType.BOOLEAN, AttributeMutability.NEVER, since=V1_4),
-    ALGORITHM: Rule(ItemType.ENUMERATION, AttributeMutability.AT_CREATION),
-    LENGTH: Rule(ItemType.INTEGER, AttributeMutability.AT_CREATION),
-    USAGE_MASK: Rule(ItemType.INTEGER, AttributeMutability.AT_CREATION),
-    ORIGINAL_CREATION_DATE: Rule(ItemType.DATE_TIME, AttributeMutability.AT_CREATION, since=V1_2),
-    SENSITIVE: Rule(ItemType.BOOLEAN, AttributeMutability.AT_CREATION, since=V1_4),
-    EXTRACTABLE: Rule(ItemType.BOOLEAN, AttributeMutability.AT_CREATION, since=V1_4),
-    ACTIVATION_DATE: Rule(ItemType.DATE_TIME, AttributeMutability.UNTIL_ACTIVE),
-    DEACTIVATION_DATE: Rule(ItemType.DATE_TIME, AttributeMutability.UNTIL_DEACTIVATED),
-    PROCESS_START_DATE: Rule(ItemType.DATE_TIME, AttributeMutability.UNTIL_DEACTIVATED),
-    PROTECT_STOP_DATE: Rule(ItemType.DATE_TIME, AttributeMutability.UNTIL_DEACTIVATED),
-    NAME: Rule(ItemType.STRUCTURE, AttributeMutability.ALWAYS, is_repeatable=True),
-    LINK: Rule(ItemType.STRUCTURE, AttributeMutability.ALWAYS, is_repeatable=True),
-    PARAMETERS: Rule(ItemType.STRUCTURE, AttributeMutability.ALWAYS, is_repeatable=True),
-    "Object Group": Rule(ItemType.TEXT_STRING, AttributeMutability.ALWAYS, is_repeatable=True),
-    "Application Specific Information": Rule(ItemType.STRUCTURE, AttributeMutability.ALWAYS, is_repeatable=True),
-    "Alternative Name": Rule(ItemType.STRUCTURE, AttributeMutability.ALWAYS, is_repeatable=True, since=V1_2),
-    "Contact Information": Rule(ItemType.TEXT_STRING, AttributeMutability.ALWAYS),
-    "Operation Policy Name": Rule(ItemType.TEXT_STRING, AttributeMutability.ALWAYS),
-    "Description": Rule(ItemType.TEXT_STRING, AttributeMutability.ALWAYS, since=V1_4),
-    "Comment": Rule(ItemType.TEXT_STRING, AttributeMutability.ALWAYS, since=V1_4),
+_CUSTOM_ATTRIBUTE_RULE: Final = AttributeRule(None, AttributeMutability.ALWAYS, is_repeatable=True)
+RULE_BY_ATTRIBUTE_NAME: Final = {
+    UNIQUE_IDENTIFIER: AttributeRule(ItemType.TEXT_STRING, AttributeMutability.NEVER),
+    OBJECT_TYPE: AttributeRule(ItemType.ENUMERATION, AttributeMutability.NEVER),
+    STATE: AttributeRule(ItemType.ENUMERATION, AttributeMutability.NEVER),
+    DIGEST: AttributeRule(ItemType.STRUCTURE, AttributeMutability.NEVER),
+    INITIAL_DATE: AttributeRule(ItemType.DATE_TIME, AttributeMutability.NEVER),
+    LAST_CHANGE_DATE: AttributeRule(ItemType.DATE_TIME, AttributeMutability.NEVER),
+    COMPROMISE_DATE: AttributeRule(ItemType.DATE_TIME, AttributeMutability.NEVER),
+    COMPROMISE_OCCURRENCE_DATE: AttributeRule(ItemType.DATE_TIME, AttributeMutability.NEVER),
+    REVOCATION_REASON: AttributeRule(ItemType.STRUCTURE, AttributeMutability.NEVER),
+    RANDOM_NUMBER_GENERATOR: AttributeRule(ItemType.STRUCTURE, AttributeMutability.NEVER, since=V1_3),
+    ALWAYS_SENSITIVE: AttributeRule(ItemType.BOOLEAN, AttributeMutability.NEVER, since=V1_4),
+    NEVER_EXTRACTABLE: AttributeRule(ItemType.BOOLEAN, AttributeMutability.NEVER, since=V1_4),
+    CRYPTOGRAPHIC_ALGORITHM: AttributeRule(ItemType.ENUMERATION, AttributeMutability.AT_CREATION),
+    CRYPTOGRAPHIC_LENGTH: AttributeRule(ItemType.INTEGER, AttributeMutability.AT_CREATION),
+    USAGE_MASK: AttributeRule(ItemType.INTEGER, AttributeMutability.AT_CREATION),
+    ORIGINAL_CREATION_DATE: AttributeRule(ItemType.DATE_TIME, AttributeMutability.AT_CREATION, since=V1_2),
+    SENSITIVE: AttributeRule(ItemType.BOOLEAN, AttributeMutability.AT_CREATION, since=V1_4),
+    EXTRACTABLE: AttributeRule(ItemType.BOOLEAN, AttributeMutability.AT_CREATION, since=V1_4),
+    ACTIVATION_DATE: AttributeRule(ItemType.DATE_TIME, AttributeMutability.UNTIL_ACTIVE),
+    DEACTIVATION_DATE: AttributeRule(ItemType.DATE_TIME, AttributeMutability.UNTIL_DEACTIVATED),
+    PROCESS_START_DATE: AttributeRule(ItemType.DATE_TIME, AttributeMutability.UNTIL_DEACTIVATED),
+    PROTECT_STOP_DATE: AttributeRule(ItemType.DATE_TIME, AttributeMutability.UNTIL_DEACTIVATED),
+    NAME: AttributeRule(ItemType.STRUCTURE, AttributeMutability.ALWAYS, is_repeatable=True),
+    LINK: AttributeRule(ItemType.STRUCTURE, AttributeMutability.ALWAYS, is_repeatable=True),
+    CRYPTOGRAPHIC_PARAMETERS: AttributeRule(ItemType.STRUCTURE, AttributeMutability.ALWAYS, is_repeatable=True),
+    "Object Group": AttributeRule(ItemType.TEXT_STRING, AttributeMutability.ALWAYS, is_repeatable=True),
+    "Application Specific Information": AttributeRule(
+        ItemType.STRUCTURE, AttributeMutability.ALWAYS, is_repeatable=True
+    ),
+    "Alternative Name": AttributeRule(ItemType.STRUCTURE, AttributeMutability.ALWAYS, is_repeatable=True, since=V1_2),
+    "Contact Information": AttributeRule(ItemType.TEXT_STRING, AttributeMutability.ALWAYS),
+    "Operation Policy Name": AttributeRule(ItemType.TEXT_STRING, AttributeMutability.ALWAYS),
+    "Description": AttributeRule(ItemType.TEXT_STRING, AttributeMutability.ALWAYS, since=V1_4),
+    "Comment": AttributeRule(ItemType.TEXT_STRING, AttributeMutability.ALWAYS, since=V1_4),
 }
 """The supported attributes, apart from custom ones. Attributes that Keystead would not enforce, such as Usage Limits,
 are left out.
@@ -115,7 +117,7 @@ class Attribute(msgspec.Struct, frozen=True, gc=False):
     @classmethod
     def of(cls, name: str, value: tuple[Item, ...] | int | str) -> "Attribute":
         """Return a standard attribute with this value."""
-        return cls(name, Item(Tag.ATTRIBUTE_VALUE, RULES[name].type or ItemType.STRUCTURE, value))
+        return cls(name, Item(Tag.ATTRIBUTE_VALUE, RULE_BY_ATTRIBUTE_NAME[name].type or ItemType.STRUCTURE, value))
 
     @classmethod
     def from_item(cls, item: Item) -> "Attribute":
@@ -134,13 +136,13 @@ class Attribute(msgspec.Struct, frozen=True, gc=False):
         return ttlv.structure(Tag.ATTRIBUTE, ttlv.text(Tag.ATTRIBUTE_NAME, self.name), index, self.value)
 
 
-def get_rule(name: str) -> Rule:
+def get_rule(name: str) -> AttributeRule:
     """Return the rule for an attribute; raises KmipError if it is not supported."""
-    rule = RULES.get(name)
+    rule = RULE_BY_ATTRIBUTE_NAME.get(name)
     if rule is not None:
         return rule
     if name.startswith("x-") and len(name) <= _MAX_NAME_CHARACTERS:
-        return _CUSTOM_RULE
+        return _CUSTOM_ATTRIBUTE_RULE
     raise KmipError(
         Reason.FEATURE_NOT_SUPPORTED,
         f"The attribute {name[:_MAX_NAME_CHARACTERS]!r} is not supported. Names of custom attributes start with x- "
@@ -148,7 +150,7 @@ def get_rule(name: str) -> Rule:
     )
 
 
-def is_known(name: str, version: Version) -> bool:
+def is_defined_in_version(name: str, version: Version) -> bool:
     """Return whether this KMIP version defines the attribute. Clients cannot parse attributes of a newer version."""
     return get_rule(name).since <= version
 
@@ -159,7 +161,7 @@ def read_index(parent: Item) -> int:
     return 0 if index is None else index.as_integer()
 
 
-def build_name(name: str) -> Attribute:
+def build_name_attribute(name: str) -> Attribute:
     """Return a Name attribute."""
     name_type = ttlv.enumeration(Tag.NAME_TYPE, _UNINTERPRETED_TEXT_NAME_TYPE)
     return Attribute.of(NAME, (ttlv.text(Tag.NAME_VALUE, name), name_type))
@@ -176,7 +178,7 @@ def list_unique_names(attributes: Iterable[Attribute]) -> list[str]:
     The default names that PyKMIP gives to unnamed objects are left out.
     """
     names = [attribute.value.require(Tag.NAME_VALUE).as_text() for attribute in attributes if attribute.name == NAME]
-    return [name for name in dict.fromkeys(names) if name not in _PLACEHOLDER_NAMES]
+    return [name for name in dict.fromkeys(names) if name not in _PYKMIP_DEFAULT_OBJECT_NAMES]
 
 
 def assign_index(new: Attribute, existing: Sequence[Attribute]) -> Attribute:

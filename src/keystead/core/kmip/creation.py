@@ -19,32 +19,32 @@ from keystead.core.kmip.attributes import (
     replace_values,
 )
 from keystead.core.kmip.constants import Algorithm, KeyFormat, ObjectType, Reason, State, Tag, Usage
-from keystead.core.kmip.key_blocks import OBJECT_TAGS, KeyBlock
-from keystead.core.kmip.objects import Description
+from keystead.core.kmip.key_blocks import TAG_BY_OBJECT_TYPE, KeyBlock
+from keystead.core.kmip.objects import ObjectMetadata
 from keystead.core.kmip.ttlv import Item
 from keystead.errors import KmipError
 
-MAX_VALUE_BYTES: Final = 8_192
+MAX_KEY_MATERIAL_BYTES: Final = 8_192
 KEY_LENGTHS_BITS: Final = {Algorithm.AES: (128, 192, 256), Algorithm.RSA: (2048, 3072, 4096)}
 """The keys that Keystead generates."""
 _UNSPECIFIED_RNG_ALGORITHM: Final = 1
 
 
-def read_create(payload: Item, now: int) -> Description:
+def parse_create_request(payload: Item, now: int) -> ObjectMetadata:
     """Parse a Create request, and return the metadata of the AES key to generate."""
-    payload.require_only((Tag.OBJECT_TYPE, Tag.TEMPLATE_ATTRIBUTE))
+    payload.reject_other_fields((Tag.OBJECT_TYPE, Tag.TEMPLATE_ATTRIBUTE))
     if payload.require(Tag.OBJECT_TYPE).as_enumeration() != ObjectType.SYMMETRIC_KEY:
         raise KmipError(
             Reason.INVALID_FIELD, "The Create operation supports only symmetric keys. Use CreateKeyPair or Register."
         )
     attributes = _read_template(payload.require(Tag.TEMPLATE_ATTRIBUTE))
-    return _describe_generated_key(ObjectType.SYMMETRIC_KEY, attributes, now)
+    return _build_generated_key_metadata(ObjectType.SYMMETRIC_KEY, attributes, now)
 
 
-def read_create_key_pair(payload: Item, now: int) -> tuple[Description, Description]:
+def parse_create_key_pair_request(payload: Item, now: int) -> tuple[ObjectMetadata, ObjectMetadata]:
     """Parse a CreateKeyPair request, and return the metadata of the RSA private key and public key to generate."""
     tags = (Tag.COMMON_TEMPLATE_ATTRIBUTE, Tag.PRIVATE_KEY_TEMPLATE_ATTRIBUTE, Tag.PUBLIC_KEY_TEMPLATE_ATTRIBUTE)
-    payload.require_only(tags)
+    payload.reject_other_fields(tags)
     common, private, public = (_read_template(payload.find(tag)) for tag in tags)
     if find_value([*common, *private, *public], names.LINK) is not None:
         raise KmipError(
@@ -52,57 +52,58 @@ def read_create_key_pair(payload: Item, now: int) -> tuple[Description, Descript
             "CreateKeyPair sets the Link attribute itself. Add other links afterwards with AddAttribute.",
         )
     pair = (
-        _describe_generated_key(ObjectType.PRIVATE_KEY, _merge_templates(common, private), now),
-        _describe_generated_key(ObjectType.PUBLIC_KEY, _merge_templates(common, public), now),
+        _build_generated_key_metadata(ObjectType.PRIVATE_KEY, _merge_templates(common, private), now),
+        _build_generated_key_metadata(ObjectType.PUBLIC_KEY, _merge_templates(common, public), now),
     )
     if pair[0].block.length != pair[1].block.length:
         raise KmipError(Reason.INVALID_FIELD, "Both halves of a key pair must have the same Cryptographic Length.")
     return pair
 
 
-def read_register(payload: Item) -> tuple[Description, bytes]:
+def parse_register_request(payload: Item) -> tuple[ObjectMetadata, bytes]:
     """Parse a Register request, and return the metadata and the key material or secret of the object to store."""
     number = payload.require(Tag.OBJECT_TYPE).as_enumeration()
-    if number not in OBJECT_TAGS:
+    if number not in TAG_BY_OBJECT_TYPE:
         problem = f"The object type {number} is not supported. Register AES keys, RSA keys or secret data."
         raise KmipError(Reason.FEATURE_NOT_SUPPORTED, problem)
-    tag = OBJECT_TAGS[ObjectType(number)]
+    tag = TAG_BY_OBJECT_TYPE[ObjectType(number)]
     item = payload.require(tag)
-    payload.require_only((Tag.OBJECT_TYPE, Tag.TEMPLATE_ATTRIBUTE, tag))
+    payload.reject_other_fields((Tag.OBJECT_TYPE, Tag.TEMPLATE_ATTRIBUTE, tag))
     block, key_value = KeyBlock.from_item(item), item.require(Tag.KEY_BLOCK).require(Tag.KEY_VALUE)
     material = key_value.require(Tag.KEY_MATERIAL).as_bytes()
-    if not 1 <= len(material) <= MAX_VALUE_BYTES:
+    if not 1 <= len(material) <= MAX_KEY_MATERIAL_BYTES:
         raise KmipError(
-            Reason.INVALID_FIELD, f"The Key Material must have 1 to {MAX_VALUE_BYTES} bytes, not {len(material)}."
+            Reason.INVALID_FIELD,
+            f"The Key Material must have 1 to {MAX_KEY_MATERIAL_BYTES} bytes, not {len(material)}.",
         )
     attributes = _merge_templates(
         _read_attributes(key_value.find_all(Tag.ATTRIBUTE)), _read_template(payload.find(Tag.TEMPLATE_ATTRIBUTE))
     )
-    stated = {names.ALGORITHM: block.algorithm, names.LENGTH: block.length}
+    stated = {names.CRYPTOGRAPHIC_ALGORITHM: block.algorithm, names.CRYPTOGRAPHIC_LENGTH: block.length}
     attributes = replace_values(attributes, *[Attribute.of(name, value) for name, value in stated.items() if value])
     if block.object_type is not ObjectType.SECRET_DATA:
-        block = _complete_key_block(block, attributes)
+        block = _set_algorithm_and_length(block, attributes)
         _check_key_material(block, material)
-    return Description(block, attributes), material
+    return ObjectMetadata(block, attributes), material
 
 
-def encode_new_aes_key(name: str, bits: int, now_seconds: int) -> bytes:
+def encode_new_aes_key_metadata(name: str, bits: int, now_seconds: int) -> bytes:
     """Return the encoded metadata of a named, active AES key that an operator creates for a KMIP client."""
     attributes = (
-        names.build_name(name),
-        Attribute.of(names.ALGORITHM, Algorithm.AES),
-        Attribute.of(names.LENGTH, bits),
+        names.build_name_attribute(name),
+        Attribute.of(names.CRYPTOGRAPHIC_ALGORITHM, Algorithm.AES),
+        Attribute.of(names.CRYPTOGRAPHIC_LENGTH, bits),
         Attribute.of(names.USAGE_MASK, Usage.ENCRYPT | Usage.DECRYPT),
         Attribute.of(names.STATE, State.ACTIVE),
         Attribute.of(names.ACTIVATION_DATE, now_seconds),
     )
-    return _describe_generated_key(ObjectType.SYMMETRIC_KEY, attributes, now_seconds).encode()
+    return _build_generated_key_metadata(ObjectType.SYMMETRIC_KEY, attributes, now_seconds).encode()
 
 
 def _read_template(template: Item | None) -> tuple[Attribute, ...]:
     if template is None:
         return ()
-    template.require_only((Tag.ATTRIBUTE,))  # a Name field would refer to an unsupported Template object
+    template.reject_other_fields((Tag.ATTRIBUTE,))  # a Name field would refer to an unsupported Template object
     return _read_attributes(template.fields)
 
 
@@ -129,24 +130,27 @@ def _assign_indexes(attributes: Iterable[Attribute]) -> tuple[Attribute, ...]:
     return tuple(indexed)
 
 
-def _describe_generated_key(object_type: ObjectType, attributes: Sequence[Attribute], now: int) -> Description:
+def _build_generated_key_metadata(object_type: ObjectType, attributes: Sequence[Attribute], now: int) -> ObjectMetadata:
     key_format = KeyFormat.RAW if object_type is ObjectType.SYMMETRIC_KEY else KeyFormat.PKCS_1
-    block = _complete_key_block(KeyBlock(object_type, key_format), attributes)
+    block = _set_algorithm_and_length(KeyBlock(object_type, key_format), attributes)
     lengths = KEY_LENGTHS_BITS[_get_algorithm(block)]
     if block.length not in lengths:
         raise KmipError(Reason.INVALID_FIELD, f"The Cryptographic Length must be one of {lengths}, not {block.length}.")
     generator = (ttlv.enumeration(Tag.RNG_ALGORITHM, _UNSPECIFIED_RNG_ALGORITHM),)
     origin = Attribute.of(names.ORIGINAL_CREATION_DATE, now), Attribute.of(names.RANDOM_NUMBER_GENERATOR, generator)
-    return Description(block, replace_values(attributes, *origin))
+    return ObjectMetadata(block, replace_values(attributes, *origin))
 
 
 def _get_algorithm(block: KeyBlock) -> Algorithm:
     return Algorithm.RSA if block.is_asymmetric else Algorithm.AES
 
 
-def _complete_key_block(block: KeyBlock, attributes: Sequence[Attribute]) -> KeyBlock:
+def _set_algorithm_and_length(block: KeyBlock, attributes: Sequence[Attribute]) -> KeyBlock:
     """Return a key's block with the algorithm and length from its attributes."""
-    algorithm, length = find_value(attributes, names.ALGORITHM), find_value(attributes, names.LENGTH)
+    algorithm, length = (
+        find_value(attributes, names.CRYPTOGRAPHIC_ALGORITHM),
+        find_value(attributes, names.CRYPTOGRAPHIC_LENGTH),
+    )
     if algorithm is None or length is None:
         raise KmipError(Reason.MISSING_DATA, "A key needs a Cryptographic Algorithm and a Cryptographic Length.")
     expected = _get_algorithm(block)

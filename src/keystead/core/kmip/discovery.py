@@ -4,14 +4,14 @@ from typing import Final
 
 from keystead.core.kmip import ttlv
 from keystead.core.kmip.constants import ObjectType, Operation, QueryFunction, Tag
-from keystead.core.kmip.messages import V1_0, V1_1, V1_2, VERSIONS, Version
+from keystead.core.kmip.messages import SUPPORTED_KMIP_VERSIONS, V1_0, V1_1, V1_2, Version
 from keystead.core.kmip.ttlv import Item
 
 _VENDOR: Final = "Keystead"
 _MIN_VERSION_BY_OPERATION: Final = {Operation.DISCOVER_VERSIONS: V1_1, Operation.ENCRYPT: V1_2, Operation.DECRYPT: V1_2}
 
 
-def answer_query(payload: Item, version: Version) -> list[Item]:
+def build_query_response(payload: Item, version: Version) -> list[Item]:
     """Return the response fields for a KMIP Query request.
 
     Only operations, object types and server information are reported. Other query functions return no fields.
@@ -28,7 +28,7 @@ def answer_query(payload: Item, version: Version) -> list[Item]:
     return fields
 
 
-def answer_discover_versions(payload: Item) -> list[Item]:
+def build_discover_versions_response(payload: Item) -> list[Item]:
     """Return the versions that both sides support, or all of the server's if the client lists none."""
     offered = {Version.from_item(field) for field in payload.find_all(Tag.PROTOCOL_VERSION)}
-    return [version.to_item() for version in VERSIONS if version in offered or not offered]
+    return [version.to_item() for version in SUPPORTED_KMIP_VERSIONS if version in offered or not offered]

@@ -45,7 +45,7 @@ _TAG_SIZES_BYTES: Final = range(12, 17)
 """Shorter tags make forgeries feasible (NIST SP 800-38D, appendix C)."""
 
 
-class _Parameters(msgspec.Struct, frozen=True, gc=False):
+class _CipherParameters(msgspec.Struct, frozen=True, gc=False):
     mode: CipherMode
     is_padded: bool
     has_random_iv: bool
@@ -54,10 +54,10 @@ class _Parameters(msgspec.Struct, frozen=True, gc=False):
 
 def encrypt(payload: Item, key: ManagedObject, material: bytes, version: Version, randomness: Randomness) -> list[Item]:
     """Perform the KMIP Encrypt operation, and return the fields of its response."""
-    _require_usable(key, material, Usage.ENCRYPT)
+    _require_key_usable_for(key, material, Usage.ENCRYPT)
     # MongoDB never activates its keys, so a pre-active key may encrypt unless it has a later Activation Date.
-    is_too_early = key.state is State.PRE_ACTIVE and key.has_passed(names.ACTIVATION_DATE) is False
-    if is_too_early or key.state > State.ACTIVE or key.has_passed(names.PROTECT_STOP_DATE):
+    is_too_early = key.state is State.PRE_ACTIVE and key.has_date_passed(names.ACTIVATION_DATE) is False
+    if is_too_early or key.state > State.ACTIVE or key.has_date_passed(names.PROTECT_STOP_DATE):
         raise KmipError(
             Reason.PERMISSION_DENIED, "The key's State, Activation Date or Protect Stop Date does not allow Encrypt."
         )
@@ -86,8 +86,8 @@ def encrypt(payload: Item, key: ManagedObject, material: bytes, version: Version
 
 def decrypt(payload: Item, key: ManagedObject, material: bytes, version: Version) -> list[Item]:
     """Perform the KMIP Decrypt operation. A revoked key may still decrypt, so that existing data stays readable."""
-    _require_usable(key, material, Usage.DECRYPT)
-    if key.has_passed(names.PROCESS_START_DATE) is False:
+    _require_key_usable_for(key, material, Usage.DECRYPT)
+    if key.has_date_passed(names.PROCESS_START_DATE) is False:
         raise KmipError(Reason.PERMISSION_DENIED, "The key's Process Start Date has not been reached.")
     parameters, data = _read_parameters(payload, key, version), payload.require(Tag.DATA).as_bytes()
     iv = _read_iv(payload, parameters)
@@ -105,7 +105,7 @@ def decrypt(payload: Item, key: ManagedObject, material: bytes, version: Version
     return [ttlv.byte_string(Tag.DATA, plaintext)]
 
 
-def _require_usable(key: ManagedObject, material: bytes, usage: Usage) -> None:
+def _require_key_usable_for(key: ManagedObject, material: bytes, usage: Usage) -> None:
     block, mask = key.description.block, key.find_value(names.USAGE_MASK)
     is_raw_key = block.object_type is ObjectType.SYMMETRIC_KEY and block.key_format is KeyFormat.RAW
     if not is_raw_key or len(material) not in AES_KEY_SIZES_BYTES:
@@ -116,17 +116,17 @@ def _require_usable(key: ManagedObject, material: bytes, usage: Usage) -> None:
         )
 
 
-def _read_parameters(payload: Item, key: ManagedObject, version: Version) -> _Parameters:
+def _read_parameters(payload: Item, key: ManagedObject, version: Version) -> _CipherParameters:
     """Read the request's Cryptographic Parameters, or else the key's."""
-    item = payload.find(Tag.CRYPTOGRAPHIC_PARAMETERS) or key.find_value(names.PARAMETERS)
+    item = payload.find(Tag.CRYPTOGRAPHIC_PARAMETERS) or key.find_value(names.CRYPTOGRAPHIC_PARAMETERS)
     if item is None or item.find(Tag.BLOCK_CIPHER_MODE) is None:
         raise KmipError(
             Reason.MISSING_DATA,
             "Specify a Block Cipher Mode in the Cryptographic Parameters of the request or of the key.",
         )
-    _read_choice(item, Tag.CRYPTOGRAPHIC_ALGORITHM, (Algorithm.AES,))
-    mode = CipherMode(_read_choice(item, Tag.BLOCK_CIPHER_MODE, tuple(CipherMode)))
-    is_padded = _read_choice(item, Tag.PADDING_METHOD, (Padding.NONE, Padding.PKCS5)) == Padding.PKCS5
+    _read_supported_enumeration(item, Tag.CRYPTOGRAPHIC_ALGORITHM, (Algorithm.AES,))
+    mode = CipherMode(_read_supported_enumeration(item, Tag.BLOCK_CIPHER_MODE, tuple(CipherMode)))
+    is_padded = _read_supported_enumeration(item, Tag.PADDING_METHOD, (Padding.NONE, Padding.PKCS5)) == Padding.PKCS5
     random_iv, tag_length = item.find(Tag.RANDOM_IV), item.find(Tag.TAG_LENGTH)
     tag_bytes = None if tag_length is None else tag_length.as_integer()
     if mode is not CipherMode.GCM:
@@ -143,10 +143,12 @@ def _read_parameters(payload: Item, key: ManagedObject, version: Version) -> _Pa
         )
     elif tag_bytes is not None and tag_bytes not in _TAG_SIZES_BYTES:
         raise KmipError(Reason.INVALID_FIELD, f"The Tag Length must be 12 to 16 bytes, not {tag_bytes}.")
-    return _Parameters(mode, is_padded, random_iv is not None and random_iv.as_boolean(), tag_bytes)
+    return _CipherParameters(mode, is_padded, random_iv is not None and random_iv.as_boolean(), tag_bytes)
 
 
-def _read_choice(parameters: Item, tag: Tag, supported: tuple[Algorithm | CipherMode | Padding, ...]) -> int:
+def _read_supported_enumeration(
+    parameters: Item, tag: Tag, supported: tuple[Algorithm | CipherMode | Padding, ...]
+) -> int:
     """Return the value of an enumeration field, or the first supported value if the field is absent."""
     field = parameters.find(tag)
     value = supported[0] if field is None else field.as_enumeration()
@@ -158,7 +160,7 @@ def _read_choice(parameters: Item, tag: Tag, supported: tuple[Algorithm | Cipher
     return value
 
 
-def _read_iv(payload: Item, parameters: _Parameters) -> bytes:
+def _read_iv(payload: Item, parameters: _CipherParameters) -> bytes:
     field = payload.find(Tag.IV_COUNTER_NONCE)
     if field is None and parameters.mode is not CipherMode.ECB:
         raise KmipError(Reason.INVALID_MESSAGE, f"{parameters.mode.name} needs an IV/Counter/Nonce.")

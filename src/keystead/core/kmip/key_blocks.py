@@ -13,20 +13,22 @@ from keystead.errors import FormatError, KmipError
 from keystead.primitives import kmip_keys
 from keystead.primitives.digest import sha256
 
-OBJECT_TAGS: Final = {
+TAG_BY_OBJECT_TYPE: Final = {
     ObjectType.SYMMETRIC_KEY: Tag.SYMMETRIC_KEY,
     ObjectType.PUBLIC_KEY: Tag.PUBLIC_KEY,
     ObjectType.PRIVATE_KEY: Tag.PRIVATE_KEY,
     ObjectType.SECRET_DATA: Tag.SECRET_DATA,
 }
-_OBJECT_TYPES: Final[dict[int, ObjectType]] = {tag: object_type for object_type, tag in OBJECT_TAGS.items()}
+_OBJECT_TYPE_BY_TAG: Final[dict[int, ObjectType]] = {
+    tag: object_type for object_type, tag in TAG_BY_OBJECT_TYPE.items()
+}
 _KEY_FORMATS: Final = {
     ObjectType.SYMMETRIC_KEY: (KeyFormat.RAW, KeyFormat.OPAQUE),
     ObjectType.PUBLIC_KEY: (KeyFormat.PKCS_1, KeyFormat.X_509),
     ObjectType.PRIVATE_KEY: (KeyFormat.PKCS_1, KeyFormat.PKCS_8),
     ObjectType.SECRET_DATA: (KeyFormat.RAW, KeyFormat.OPAQUE),
 }
-_BLOCK_FIELDS: Final = (Tag.KEY_FORMAT_TYPE, Tag.KEY_VALUE, Tag.CRYPTOGRAPHIC_ALGORITHM, Tag.CRYPTOGRAPHIC_LENGTH)
+_KEY_BLOCK_FIELDS: Final = (Tag.KEY_FORMAT_TYPE, Tag.KEY_VALUE, Tag.CRYPTOGRAPHIC_ALGORITHM, Tag.CRYPTOGRAPHIC_LENGTH)
 _SHA_256_ALGORITHM: Final = 6
 
 
@@ -43,11 +45,11 @@ class KeyBlock(msgspec.Struct, frozen=True, gc=False):
     @classmethod
     def from_item(cls, item: Item) -> "KeyBlock":
         """Parse the TTLV structure of a key or secret; raises KmipError, for example if the key is wrapped."""
-        object_type = _OBJECT_TYPES.get(item.tag)
+        object_type = _OBJECT_TYPE_BY_TAG.get(item.tag)
         if object_type is None:
             raise KmipError(Reason.INVALID_FIELD, f"{ttlv.describe_tag(item.tag)} is not a supported object.")
         block = item.require(Tag.KEY_BLOCK)
-        block.require_only(_BLOCK_FIELDS)
+        block.reject_other_fields(_KEY_BLOCK_FIELDS)
         algorithm, length = block.find(Tag.CRYPTOGRAPHIC_ALGORITHM), block.find(Tag.CRYPTOGRAPHIC_LENGTH)
         return cls(
             object_type,
@@ -75,7 +77,7 @@ class KeyBlock(msgspec.Struct, frozen=True, gc=False):
             None if self.length is None else ttlv.integer(Tag.CRYPTOGRAPHIC_LENGTH, self.length),
         )
         secret_type = None if self.secret_type is None else ttlv.enumeration(Tag.SECRET_DATA_TYPE, self.secret_type)
-        return ttlv.structure(OBJECT_TAGS[self.object_type], secret_type, block)
+        return ttlv.structure(TAG_BY_OBJECT_TYPE[self.object_type], secret_type, block)
 
     def export(self, material: bytes, requested_format: Item | None) -> Item:
         """Return the object's TTLV structure in the requested key format, by default the one it was stored in.

@@ -16,8 +16,8 @@ MAX_BATCH_ITEMS: Final = 64
 RESPONSE_OVERHEAD_BYTES: Final = 88
 """Size of a response message without its batch items."""
 
-_SUCCESS: Final = ttlv.enumeration(Tag.RESULT_STATUS, 0)
-_FAILURE: Final = ttlv.enumeration(Tag.RESULT_STATUS, 1)
+_SUCCESS_RESULT_STATUS: Final = ttlv.enumeration(Tag.RESULT_STATUS, 0)
+_FAILURE_RESULT_STATUS: Final = ttlv.enumeration(Tag.RESULT_STATUS, 1)
 
 
 class Version(NamedTuple):
@@ -42,7 +42,7 @@ class Version(NamedTuple):
 
 
 V1_0, V1_1, V1_2, V1_3, V1_4 = (Version(1, minor) for minor in range(5))
-VERSIONS: Final = (V1_4, V1_3, V1_2, V1_1, V1_0)
+SUPPORTED_KMIP_VERSIONS: Final = (V1_4, V1_3, V1_2, V1_1, V1_0)
 """The supported versions, in order of preference."""
 
 
@@ -78,7 +78,7 @@ def read_request_length(header: bytes) -> int:
 def read_version(message: Item) -> Version:
     """Return the KMIP version of a request; raises KmipError. Each request on a connection may use a different one."""
     version = Version.from_item(message.require(Tag.REQUEST_HEADER).require(Tag.PROTOCOL_VERSION))
-    if version not in VERSIONS:
+    if version not in SUPPORTED_KMIP_VERSIONS:
         problem = f"KMIP {version.major}.{version.minor} is not supported. Use a version from 1.0 to 1.4."
         raise KmipError(Reason.INVALID_MESSAGE, problem)
     return version
@@ -124,7 +124,7 @@ def encode_success(request: BatchItem, fields: Iterable[Item | None]) -> bytes:
     """Return the batch item with an operation's result."""
     operation = ttlv.enumeration(Tag.OPERATION, request.operation)
     payload = ttlv.structure(Tag.RESPONSE_PAYLOAD, *fields)
-    return ttlv.encode(ttlv.structure(Tag.BATCH_ITEM, operation, request.item_id, _SUCCESS, payload))
+    return ttlv.encode(ttlv.structure(Tag.BATCH_ITEM, operation, request.item_id, _SUCCESS_RESULT_STATUS, payload))
 
 
 def encode_failure(request: BatchItem | None, error: KmipError, version: Version) -> bytes:
@@ -134,7 +134,7 @@ def encode_failure(request: BatchItem | None, error: KmipError, version: Version
         Tag.BATCH_ITEM,
         None if request is None else ttlv.enumeration(Tag.OPERATION, request.operation),
         None if request is None else request.item_id,
-        _FAILURE,
+        _FAILURE_RESULT_STATUS,
         ttlv.enumeration(Tag.RESULT_REASON, Reason.PERMISSION_DENIED if is_unknown_reason else error.reason),
         ttlv.text(Tag.RESULT_MESSAGE, error.message),
     )

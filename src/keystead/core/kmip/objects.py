@@ -25,20 +25,20 @@ from keystead.core.kmip.key_blocks import KeyBlock
 from keystead.core.kmip.ttlv import Item
 from keystead.errors import FormatError, KmipError
 
-MAX_DESCRIPTION_BYTES: Final = 16_384
+MAX_METADATA_BYTES: Final = 16_384
 _FORMAT_VERSION: Final = b"\x01"
-_DESCRIPTION_TAG: Final = 0x540001
+_METADATA_STRUCTURE_TAG: Final = 0x540001
 _COMPROMISE_REASON_CODES: Final = (2, 3)
 """Key Compromise and CA Compromise."""
 _REVOCATION_REASON_CODES: Final = range(1, 8)
-_LAST_STATE_FOR_CHANGES: Final = {
+_LAST_EDITABLE_STATE_BY_MUTABILITY: Final = {
     AttributeMutability.UNTIL_ACTIVE: State.PRE_ACTIVE,
     AttributeMutability.UNTIL_DEACTIVATED: State.ACTIVE,
     AttributeMutability.ALWAYS: State.COMPROMISED,
 }
 
 
-class Description(msgspec.Struct, frozen=True, gc=False):
+class ObjectMetadata(msgspec.Struct, frozen=True, gc=False):
     """The metadata that is stored with an object's value."""
 
     block: KeyBlock
@@ -47,18 +47,20 @@ class Description(msgspec.Struct, frozen=True, gc=False):
     def encode(self) -> bytes:
         """Serialize the metadata for storage; raises KmipError if it is too large."""
         fields = [attribute.to_item() for attribute in self.attributes]
-        encoded = _FORMAT_VERSION + ttlv.encode(ttlv.structure(_DESCRIPTION_TAG, self.block.to_item(b""), *fields))
-        if len(encoded) > MAX_DESCRIPTION_BYTES:
-            problem = f"The object's attributes need {len(encoded)} bytes, but the limit is {MAX_DESCRIPTION_BYTES}."
+        encoded = _FORMAT_VERSION + ttlv.encode(
+            ttlv.structure(_METADATA_STRUCTURE_TAG, self.block.to_item(b""), *fields)
+        )
+        if len(encoded) > MAX_METADATA_BYTES:
+            problem = f"The object's attributes need {len(encoded)} bytes, but the limit is {MAX_METADATA_BYTES}."
             raise KmipError(Reason.INVALID_FIELD, problem)
         return encoded
 
     @classmethod
-    def decode(cls, encoded: bytes) -> "Description":
+    def decode(cls, encoded: bytes) -> "ObjectMetadata":
         """Parse stored metadata; raises FormatError."""
         try:
             item = ttlv.decode(encoded[1:])
-            if encoded[:1] != _FORMAT_VERSION or item.tag != _DESCRIPTION_TAG or not item.fields:
+            if encoded[:1] != _FORMAT_VERSION or item.tag != _METADATA_STRUCTURE_TAG or not item.fields:
                 raise FormatError("the data is not KMIP object metadata, or was written by a newer version of Keystead")
             attributes = tuple(map(Attribute.from_item, item.fields[1:]))
             state = find_value(attributes, names.STATE)
@@ -73,7 +75,7 @@ class ManagedObject(msgspec.Struct, frozen=True, gc=False):
     """An object as it is at the time ``now``. Methods that change it return a copy, or raise KmipError."""
 
     identifier: str
-    description: Description
+    description: ObjectMetadata
     created: int
     linked_identifier: str | None
     """The other half of a key pair."""
@@ -89,15 +91,15 @@ class ManagedObject(msgspec.Struct, frozen=True, gc=False):
         """
         stored = self.find_value(names.STATE)
         state = State.PRE_ACTIVE if stored is None else State(stored.as_enumeration())
-        if self.has_passed(names.DEACTIVATION_DATE):
+        if self.has_date_passed(names.DEACTIVATION_DATE):
             return max(state, State.DEACTIVATED)
-        return max(state, State.ACTIVE) if self.has_passed(names.ACTIVATION_DATE) else state
+        return max(state, State.ACTIVE) if self.has_date_passed(names.ACTIVATION_DATE) else state
 
     def find_value(self, name: str) -> Item | None:
         """Return the value of a stored attribute."""
         return find_value(self.description.attributes, name)
 
-    def has_passed(self, name: str) -> bool | None:
+    def has_date_passed(self, name: str) -> bool | None:
         """Return whether a date has been reached, or None if the object has no such date."""
         date = self.find_value(name)
         return None if date is None else date.as_date() <= self.now
@@ -118,7 +120,7 @@ class ManagedObject(msgspec.Struct, frozen=True, gc=False):
         )
         identifier = Attribute.of(names.UNIQUE_IDENTIFIER, self.identifier)
         object_type = Attribute.of(names.OBJECT_TYPE, self.description.block.object_type)
-        return [identifier, object_type, *self._list_pair_links(), *computed]
+        return [identifier, object_type, *self._list_key_pair_link_attributes(), *computed]
 
     def require_readable(self) -> None:
         """Raise KmipError if Get may not return the object's value, because it is sensitive or not extractable.
@@ -142,11 +144,13 @@ class ManagedObject(msgspec.Struct, frozen=True, gc=False):
         """Return the object after the KMIP Activate operation (section 4.19)."""
         if self.state is not State.PRE_ACTIVE:
             raise KmipError(Reason.PERMISSION_DENIED, f"The object is {self.state.name}, and cannot be activated.")
-        return self._set(Attribute.of(names.STATE, State.ACTIVE), Attribute.of(names.ACTIVATION_DATE, self.now))
+        return self._with_replaced_attributes(
+            Attribute.of(names.STATE, State.ACTIVE), Attribute.of(names.ACTIVATION_DATE, self.now)
+        )
 
     def revoke(self, reason: Item, occurred: Item | None) -> "ManagedObject":
         """Return the object after the KMIP Revoke operation (section 4.20). A repeated request changes nothing."""
-        reason.require_only((Tag.REVOCATION_REASON_CODE, Tag.REVOCATION_MESSAGE))
+        reason.reject_other_fields((Tag.REVOCATION_REASON_CODE, Tag.REVOCATION_MESSAGE))
         code = reason.require(Tag.REVOCATION_REASON_CODE).as_enumeration()
         if code not in _REVOCATION_REASON_CODES:
             raise KmipError(Reason.INVALID_FIELD, f"{code} is not a Revocation Reason Code.")
@@ -158,7 +162,7 @@ class ManagedObject(msgspec.Struct, frozen=True, gc=False):
             state, dates = State.DEACTIVATED, {names.DEACTIVATION_DATE: self.now}
         if self.state >= state:
             return self
-        return self._set(
+        return self._with_replaced_attributes(
             Attribute.of(names.STATE, state),
             Attribute.of(names.REVOCATION_REASON, reason.fields),
             *[Attribute.of(name, date) for name, date in dates.items()],
@@ -173,7 +177,7 @@ class ManagedObject(msgspec.Struct, frozen=True, gc=False):
     def modify_attribute(self, attribute: Attribute) -> tuple["ManagedObject", Attribute]:
         """Perform ModifyAttribute; return the changed object and the new attribute."""
         self._require_changeable(attribute.name)
-        old = self._require_instance(attribute.name, attribute.index, Reason.INVALID_FIELD)
+        old = self._require_attribute_instance(attribute.name, attribute.index, Reason.INVALID_FIELD)
         changed = tuple([attribute if other is old else other for other in self.description.attributes])
         return self._with_attributes(changed), attribute
 
@@ -181,14 +185,14 @@ class ManagedObject(msgspec.Struct, frozen=True, gc=False):
         """Perform DeleteAttribute; return the changed object and the deleted attribute."""
         if get_rule(name).access is not AttributeMutability.ALWAYS:
             raise KmipError(Reason.PERMISSION_DENIED, f"The attribute {name} cannot be deleted.")
-        old = self._require_instance(name, index, Reason.ITEM_NOT_FOUND)
+        old = self._require_attribute_instance(name, index, Reason.ITEM_NOT_FOUND)
         return self._with_attributes(tuple([other for other in self.description.attributes if other is not old])), old
 
     def _get_flag(self, name: str, default: int) -> int:
         flag = self.find_value(name)
         return default if flag is None else int(flag.as_boolean())
 
-    def _list_pair_links(self) -> list[Attribute]:
+    def _list_key_pair_link_attributes(self) -> list[Attribute]:
         if self.linked_identifier is None:
             return []
         is_private = self.description.block.object_type is ObjectType.PRIVATE_KEY
@@ -196,13 +200,13 @@ class ManagedObject(msgspec.Struct, frozen=True, gc=False):
         return [Attribute.of(names.LINK, (link_type, ttlv.text(Tag.LINKED_OBJECT_IDENTIFIER, self.linked_identifier)))]
 
     def _require_changeable(self, name: str) -> None:
-        last_state = _LAST_STATE_FOR_CHANGES.get(get_rule(name).access)
+        last_state = _LAST_EDITABLE_STATE_BY_MUTABILITY.get(get_rule(name).access)
         if last_state is None:
             raise KmipError(Reason.PERMISSION_DENIED, f"Clients cannot change the attribute {name}.")
         if self.state > last_state:
             raise KmipError(Reason.PERMISSION_DENIED, f"{name} cannot change once the object is {self.state.name}.")
 
-    def _require_instance(self, name: str, index: int, reason_if_missing: Reason) -> Attribute:
+    def _require_attribute_instance(self, name: str, index: int, reason_if_missing: Reason) -> Attribute:
         if (name, index) == (names.LINK, 0) and self.linked_identifier is not None:
             raise KmipError(
                 Reason.PERMISSION_DENIED,
@@ -213,9 +217,9 @@ class ManagedObject(msgspec.Struct, frozen=True, gc=False):
                 return attribute
         raise KmipError(reason_if_missing, f"The object has no attribute {name!r} with the index {index}.")
 
-    def _set(self, *attributes: Attribute) -> "ManagedObject":
+    def _with_replaced_attributes(self, *attributes: Attribute) -> "ManagedObject":
         return self._with_attributes(replace_values(self.description.attributes, *attributes))
 
     def _with_attributes(self, attributes: tuple[Attribute, ...]) -> "ManagedObject":
         stamped = replace_values(attributes, Attribute.of(names.LAST_CHANGE_DATE, self.now))
-        return structs.replace(self, description=Description(self.description.block, stamped))
+        return structs.replace(self, description=ObjectMetadata(self.description.block, stamped))

@@ -14,11 +14,17 @@ from keystead.errors import KmipError
 
 MAX_LOCATED_OBJECTS: Final = 10_000
 MAX_FILTERS: Final = 32
-_FIELDS: Final = (Tag.MAXIMUM_ITEMS, Tag.OFFSET_ITEMS, Tag.STORAGE_STATUS_MASK, Tag.ATTRIBUTE, Tag.TEMPLATE_ATTRIBUTE)
+_LOCATE_REQUEST_FIELDS: Final = (
+    Tag.MAXIMUM_ITEMS,
+    Tag.OFFSET_ITEMS,
+    Tag.STORAGE_STATUS_MASK,
+    Tag.ATTRIBUTE,
+    Tag.TEMPLATE_ATTRIBUTE,
+)
 _ONLINE_STORAGE_BIT: Final = 1
 
 
-class Search(msgspec.Struct, frozen=True, gc=False):
+class LocateQuery(msgspec.Struct, frozen=True, gc=False):
     """A Locate request."""
 
     filters: tuple[Attribute, ...]
@@ -26,12 +32,12 @@ class Search(msgspec.Struct, frozen=True, gc=False):
     limit: int | None
 
     @classmethod
-    def from_payload(cls, payload: Item) -> "Search":
+    def from_payload(cls, payload: Item) -> "LocateQuery":
         """Read the request; raises KmipError.
 
         Offset Items is accepted in every KMIP version, because Percona sends it even in version 1.0.
         """
-        payload.require_only(_FIELDS)
+        payload.reject_other_fields(_LOCATE_REQUEST_FIELDS)
         template = payload.find(Tag.TEMPLATE_ATTRIBUTE)  # FortiGate puts its filters there
         items = [*payload.find_all(Tag.ATTRIBUTE), *(() if template is None else template.fields)]
         if len(items) > MAX_FILTERS:

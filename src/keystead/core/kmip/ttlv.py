@@ -26,7 +26,7 @@ MAX_NESTING_DEPTH: Final = 12
 8 levels.
 """
 
-_HEADER: Final = Struct(">II")
+_HEADER_STRUCT: Final = Struct(">II")
 _ALIGNMENT_BYTES: Final = 8
 _TAG_PREFIXES: Final = (0x42, 0x54)
 """The first byte of the standard's tags, and of vendors' extensions."""
@@ -49,7 +49,7 @@ class ItemType(IntEnum):
 
 
 _ITEM_TYPES: Final = {item_type.value: item_type for item_type in ItemType}
-_NUMBER_LAYOUTS: Final = {
+_STRUCT_BY_NUMERIC_TYPE: Final = {
     ItemType.INTEGER: Struct(">i"),
     ItemType.LONG_INTEGER: Struct(">q"),
     ItemType.ENUMERATION: Struct(">I"),
@@ -96,7 +96,7 @@ class Item(msgspec.Struct, frozen=True, gc=False):
             raise KmipError(Reason.INVALID_MESSAGE, f"{describe_tag(self.tag)} must contain {describe_tag(tag)}.")
         return found
 
-    def require_only(self, tags: Container[int]) -> None:
+    def reject_other_fields(self, tags: Container[int]) -> None:
         """Raise KmipError if the structure has a field that is not one of these.
 
         Silently ignoring a field, such as one that requests key wrapping, would change the request's meaning.
@@ -180,7 +180,7 @@ def describe_tag(tag: int) -> str:
 
 def read_header(header: bytes) -> tuple[int, int]:
     """Return the tag and the length in an item's first ``HEADER_BYTES``."""
-    tag_and_type, length = _HEADER.unpack_from(header)
+    tag_and_type, length = _HEADER_STRUCT.unpack_from(header)
     return tag_and_type >> 8, length
 
 
@@ -190,10 +190,12 @@ def encode(item: Item) -> bytes:
     if isinstance(value, tuple):
         content = b"".join([encode(field) for field in value])
     elif isinstance(value, int):
-        content = _NUMBER_LAYOUTS[item.type].pack(value)
+        content = _STRUCT_BY_NUMERIC_TYPE[item.type].pack(value)
     else:
         content = value.encode() if isinstance(value, str) else value
-    return _HEADER.pack(item.tag << 8 | item.type, len(content)) + content + bytes(-len(content) % _ALIGNMENT_BYTES)
+    return (
+        _HEADER_STRUCT.pack(item.tag << 8 | item.type, len(content)) + content + bytes(-len(content) % _ALIGNMENT_BYTES)
+    )
 
 
 def decode(data: bytes) -> Item:
@@ -215,7 +217,7 @@ def _decode_items(data: bytes, offset: int, end: int, depth: int) -> tuple[Item,
         start = offset + HEADER_BYTES
         if start > end:
             raise _build_encoding_error(offset, "is truncated")
-        tag_and_type, length = _HEADER.unpack_from(data, offset)
+        tag_and_type, length = _HEADER_STRUCT.unpack_from(data, offset)
         item_type = _ITEM_TYPES.get(tag_and_type & 0xFF)
         if item_type is None or tag_and_type >> 24 not in _TAG_PREFIXES:
             raise _build_encoding_error(offset, "has an invalid tag or type")
@@ -232,7 +234,7 @@ def _decode_items(data: bytes, offset: int, end: int, depth: int) -> tuple[Item,
 
 
 def _decode_value(item_type: ItemType, content: bytes, offset: int) -> int | str | bytes:
-    layout = _NUMBER_LAYOUTS.get(item_type)
+    layout = _STRUCT_BY_NUMERIC_TYPE.get(item_type)
     if layout is not None:
         if len(content) != layout.size:
             raise _build_encoding_error(offset, f"must be {layout.size} bytes long")

@@ -60,7 +60,7 @@ class RequiredS3Permission(msgspec.Struct, frozen=True, gc=False):
         return self.name.arn if self.name.key else f"arn:aws:s3:::{self.name.bucket}"
 
 
-def list_required_accesses(
+def list_required_permissions(
     request: ObjectRequest, deleted: Sequence[tuple[str, str]] = (), *, copies_tags: bool = False
 ) -> tuple[RequiredS3Permission, ...]:
     """Return the permissions that a request needs.
@@ -99,7 +99,7 @@ def list_required_accesses(
     return tuple(needed)
 
 
-def build_request_conditions(
+def build_request_condition_values(
     request: ObjectRequest, claims: SignatureClaims, now: int, *, secure: bool
 ) -> dict[str, ConditionValue]:
     """Return the condition keys that are the same for all permissions of a request."""
@@ -114,7 +114,7 @@ def build_request_conditions(
     }
 
 
-def build_access_conditions(
+def build_permission_condition_values(
     request: ObjectRequest, access: RequiredS3Permission, bucket: Bucket | None
 ) -> dict[str, ConditionValue]:
     """Return the condition keys for one permission on this bucket.
@@ -133,7 +133,7 @@ def build_access_conditions(
     return values
 
 
-def list_inherited_conditions(
+def list_upload_condition_candidates(
     request: ObjectRequest, access: RequiredS3Permission, stored: Sequence[StoredDataKey]
 ) -> Iterator[dict[str, ConditionValue]]:
     """Yield the sets of condition keys that a request may inherit from its multipart upload.

@@ -18,17 +18,17 @@ from keystead.core.objects.key_encoding import encode_object_key
 from keystead.core.objects.requests import SYSTEM_BUCKET, ObjectName
 from keystead.primitives.digest import sha256
 
-AMENDMENTS_FORMAT_LEVEL: Final = 3
+METADATA_UPDATES_FORMAT_LEVEL: Final = 3
 """The first format level that has metadata update records."""
-AMENDMENTS_PREFIX: Final = "amendments/"
+METADATA_UPDATES_PREFIX: Final = "amendments/"
 """In the system bucket."""
-MAX_DATA_KEYS: Final = 32
+MAX_ENCRYPTED_DATA_KEY_COPIES: Final = 32
 """Limit on the encrypted copies of an object's data key. Copies under earlier versions of the KMS key are kept, because
 a key database restored from a backup may lack the newest version.
 """
 
 
-class ObjectMetadataAmendment(msgspec.Struct, frozen=True, array_like=True, gc=False, kw_only=True):
+class ObjectMetadataUpdate(msgspec.Struct, frozen=True, array_like=True, gc=False, kw_only=True):
     """The current values of everything about a stored object that can change without its content."""
 
     version: Literal[1] = 1
@@ -40,7 +40,7 @@ class ObjectMetadataAmendment(msgspec.Struct, frozen=True, array_like=True, gc=F
     seal: bytes = b""
     """Authentication tag over ``description``. Empty if the object was stored without authenticated headers."""
 
-    def with_data_key(self, new: StoredDataKey) -> "ObjectMetadataAmendment":
+    def with_data_key(self, new: StoredDataKey) -> "ObjectMetadataUpdate":
         """Return this record with a re-encrypted copy of the object's data key added in first place.
 
         Copies under older versions of the same KMS key are kept, one per version, because a key database restored from
@@ -51,31 +51,29 @@ class ObjectMetadataAmendment(msgspec.Struct, frozen=True, array_like=True, gc=F
             for data_key in self.data_keys
             if data_key.key_arn == new.key_arn and data_key.material_version != new.material_version
         ]
-        return replace(self, data_keys=(new, *former[: MAX_DATA_KEYS - 1]))
+        return replace(self, data_keys=(new, *former[: MAX_ENCRYPTED_DATA_KEY_COPIES - 1]))
 
 
-_codec: Final[StrictCodec[ObjectMetadataAmendment]] = StrictCodec(
-    ObjectMetadataAmendment, "an amendment of a stored object"
-)
-encode_amendment: Final = _codec.encode
-decode_amendment: Final = _codec.decode
+_codec: Final[StrictCodec[ObjectMetadataUpdate]] = StrictCodec(ObjectMetadataUpdate, "an amendment of a stored object")
+encode_metadata_update: Final = _codec.encode
+decode_metadata_update: Final = _codec.decode
 """Raises FormatError."""
 
 
-def build_amendment_marker_path(bucket: str) -> str:
+def build_metadata_update_marker_path(bucket: str) -> str:
     """Return the path of the marker object whose presence shows that a bucket has metadata update records."""
     return f"{SYSTEM_BUCKET}/amended/{bucket}"
 
 
-def build_amendment_path_prefix(name: ObjectName) -> str:
+def build_metadata_update_path_prefix(name: ObjectName) -> str:
     """Return the path prefix of the metadata update records of an object key, or of a bucket if the key is empty."""
     digest = f"{sha256(encode_object_key(name.key).encode()).hex()}-" if name.key else ""
-    return f"{SYSTEM_BUCKET}/{AMENDMENTS_PREFIX}{name.bucket}/{digest}"
+    return f"{SYSTEM_BUCKET}/{METADATA_UPDATES_PREFIX}{name.bucket}/{digest}"
 
 
-def build_amendment_path(name: ObjectName, envelope: str) -> str:
+def build_metadata_update_path(name: ObjectName, envelope: str) -> str:
     """Return the path of the record that stores later changes to an object's metadata.
 
     The path includes a hash of the object's encryption header (``envelope``), which is unique to each upload.
     """
-    return build_amendment_path_prefix(name) + sha256(envelope.encode()).hex()
+    return build_metadata_update_path_prefix(name) + sha256(envelope.encode()).hex()

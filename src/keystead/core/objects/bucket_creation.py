@@ -11,7 +11,7 @@ from keystead.core.objects.documents import get_local_name, parse_document
 from keystead.errors import ServiceError
 from keystead.identifiers import Region
 
-GLOBAL_REGION: Final = "us-east-1"
+S3_GLOBAL_ENDPOINT_REGION: Final = "us-east-1"
 """As in Amazon S3, clients of this region can create buckets in any region, and re-create their own buckets here."""
 _REGION_ELEMENT: Final = "LocationConstraint"
 _TAGS_ELEMENT: Final = "Tags"
@@ -55,7 +55,7 @@ def choose_bucket_region(requested: str, signed: Region, served: Sequence[str]) 
         return signed
     if requested not in served:
         raise ServiceError("InvalidLocationConstraint", "The specified location-constraint is not valid")
-    if signed != GLOBAL_REGION:
+    if signed != S3_GLOBAL_ENDPOINT_REGION:
         raise ServiceError(
             "IllegalLocationConstraintException",
             f"The {requested} location constraint is incompatible for the region specific endpoint this request was "

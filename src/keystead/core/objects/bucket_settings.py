@@ -36,7 +36,7 @@ def change_setting(bucket: Bucket, operation: str, body: bytes, level: int) -> B
     ``level`` is the installation's data format level; the result has no fields that need a higher one. Raises
     ServiceError for an invalid or unsupported setting, and for one that needs a higher level.
     """
-    changed = SETTING_CHANGES[operation](bucket, body)
+    changed = SETTING_UPDATER_BY_OPERATION[operation](bucket, body)
     if level >= SETTINGS_FORMAT_LEVEL:
         return changed
     if changed.public_access_block != bucket.public_access_block or (
@@ -138,7 +138,7 @@ def _parse_boolean(parent: Element, name: str) -> bool:
     return text == "true"
 
 
-SETTING_CHANGES: Final[Mapping[str, Callable[[Bucket, bytes], Bucket]]] = {
+SETTING_UPDATER_BY_OPERATION: Final[Mapping[str, Callable[[Bucket, bytes], Bucket]]] = {
     "DeleteBucketEncryption": lambda bucket, _: replace(bucket, default_key="", encryption=None),
     "DeleteBucketOwnershipControls": lambda bucket, _: replace(bucket, has_ownership_controls=False),
     "DeletePublicAccessBlock": lambda bucket, _: replace(bucket, public_access_block=None),
@@ -147,7 +147,7 @@ SETTING_CHANGES: Final[Mapping[str, Callable[[Bucket, bytes], Bucket]]] = {
     "PutPublicAccessBlock": _put_public_access_block,
 }
 """By operation, the function that applies the request's body to a bucket."""
-SETTING_RENDERERS: Final[Mapping[str, Callable[[Bucket], bytes]]] = {
+SETTING_RENDERER_BY_OPERATION: Final[Mapping[str, Callable[[Bucket], bytes]]] = {
     "GetBucketEncryption": _render_encryption,
     "GetBucketOwnershipControls": _render_ownership_controls,
     "GetPublicAccessBlock": _render_public_access_block,

@@ -10,7 +10,7 @@ from typing import Final, NamedTuple
 
 import msgspec
 
-from keystead.core.encoding import StrictCodec, build_trimming_encoder
+from keystead.core.encoding import StrictCodec, build_default_omitting_encoder
 from keystead.core.identities.store import SealingKeys
 from keystead.core.policy.evaluation import STORAGE_KEY_ALIAS
 from keystead.core.ports import Randomness
@@ -28,7 +28,7 @@ _MAX_OLD_SEALED_RECORDS_BYTES: Final = 32_768
 """Size limit for the copies of a record under former keys. It is needed because the whole record is sent to the
 authentication service with every request for the bucket.
 """
-_LEGACY_FIELD_COUNT: Final = 6
+_LEGACY_RECORD_FIELD_COUNT: Final = 6
 """Number of fields that a record has below ``SETTINGS_FORMAT_LEVEL``."""
 SETTINGS_FORMAT_LEVEL: Final = 4
 
@@ -79,7 +79,7 @@ class Bucket(msgspec.Struct, frozen=True, array_like=True, kw_only=True):
 
 
 _codec: Final[StrictCodec[Bucket]] = StrictCodec(
-    Bucket, "the record of a bucket", build_trimming_encoder(Bucket, _LEGACY_FIELD_COUNT)
+    Bucket, "the record of a bucket", build_default_omitting_encoder(Bucket, _LEGACY_RECORD_FIELD_COUNT)
 )
 
 
@@ -96,7 +96,7 @@ _copies_codec: Final[StrictCodec[tuple[_SealedBucketRecord, ...]]] = StrictCodec
 )
 
 
-def seal_bucket(bucket: Bucket, keys: SealingKeys, randomness: Randomness, previous: bytes = b"") -> bytes:
+def encrypt_bucket_record(bucket: Bucket, keys: SealingKeys, randomness: Randomness, previous: bytes = b"") -> bytes:
     """Encrypt and authenticate a bucket record under the newest key, as the replacement for ``previous``.
 
     The result also includes the copies in ``previous`` that are encrypted under older keys. An installation restored
@@ -117,7 +117,7 @@ def seal_bucket(bucket: Bucket, keys: SealingKeys, randomness: Randomness, previ
     return _FORMAT_ROTATED_KEYS + _copies_codec.encode((newest, *older))
 
 
-def open_bucket(sealed: bytes, name: str, keys: SealingKeys) -> Bucket:
+def decrypt_bucket_record(sealed: bytes, name: str, keys: SealingKeys) -> Bucket:
     """Decrypt a bucket record; raises SealError or FormatError unless it is authentic and for this bucket."""
     for generation, copy in _parse_sealed_copies(sealed):
         # After a merge of the identity store, two keys can have one generation.
@@ -138,7 +138,7 @@ def open_bucket(sealed: bytes, name: str, keys: SealingKeys) -> Bucket:
     raise SealError("the bucket record is encrypted under a key that the authentication service does not have")
 
 
-def reseal_bucket(sealed: bytes, name: str, keys: SealingKeys, randomness: Randomness) -> bytes:
+def reencrypt_bucket_record(sealed: bytes, name: str, keys: SealingKeys, randomness: Randomness) -> bytes:
     """Re-encrypt a bucket record under the newest key.
 
     Returns empty bytes if the record already uses that key, or cannot be decrypted.
@@ -146,7 +146,7 @@ def reseal_bucket(sealed: bytes, name: str, keys: SealingKeys, randomness: Rando
     try:
         if _parse_sealed_copies(sealed)[0].generation >= keys[0].generation:
             return b""
-        return seal_bucket(open_bucket(sealed, name, keys), keys, randomness, sealed)
+        return encrypt_bucket_record(decrypt_bucket_record(sealed, name, keys), keys, randomness, sealed)
     except (SealError, FormatError):
         return b""
 

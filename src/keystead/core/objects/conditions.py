@@ -104,7 +104,7 @@ tag key follows.
 _S3_KEY_PREFIX: Final = "s3:"
 
 
-def list_object_condition_keys(document: PolicyDocument) -> tuple[str, ...]:
+def list_policy_condition_keys(document: PolicyDocument) -> tuple[str, ...]:
     """Return the condition keys that a policy depends on, in conditions and variables."""
     found = [
         key
@@ -114,16 +114,16 @@ def list_object_condition_keys(document: PolicyDocument) -> tuple[str, ...]:
     return tuple(dict.fromkeys(found))
 
 
-def find_unknown_keys(document: PolicyDocument, service: str = _S3_KEY_PREFIX) -> tuple[str, ...]:
+def find_unsupported_condition_keys(document: PolicyDocument, service: str = _S3_KEY_PREFIX) -> tuple[str, ...]:
     """Return the condition keys with this service prefix that a policy uses and that S3 requests do not support."""
-    return tuple(key for key in list_object_condition_keys(document) if key.startswith(service) and not _is_known(key))
+    return tuple(key for key in list_policy_condition_keys(document) if key.startswith(service) and not _is_known(key))
 
 
-def require_known_keys(document: PolicyDocument) -> None:
+def require_supported_condition_keys(document: PolicyDocument) -> None:
     """Raise MalformedPolicyDocumentException for a condition key that S3 requests do not support."""
 
     def check(statement: Statement) -> None:
-        for key in find_unknown_keys(replace(document, statements=(statement,)), ""):
+        for key in find_unsupported_condition_keys(replace(document, statements=(statement,)), ""):
             raise build_malformed_policy_error(
                 f"The storage service does not support the condition key {quote_value(key)}."
             )
@@ -131,9 +131,9 @@ def require_known_keys(document: PolicyDocument) -> None:
     check_statements(document.statements, check)
 
 
-def restrict_unknown_keys(document: PolicyDocument) -> PolicyDocument:
+def fail_closed_on_unsupported_keys(document: PolicyDocument) -> PolicyDocument:
     """Rewrite an identity policy so that unsupported S3 condition keys cannot grant any access."""
-    unknown = find_unknown_keys(document)
+    unknown = find_unsupported_condition_keys(document)
     if not unknown:
         return document
     variables = document.supports_variables

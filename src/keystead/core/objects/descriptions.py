@@ -25,9 +25,9 @@ _PERSISTENT_HEADERS: Final = (
     _USER_METADATA_PREFIX,
 )
 """Names or prefixes of the headers that stay with an object until a client changes them."""
-_UNSEALED_HEADERS: Final = ("cache-control", "expires", "x-amz-storage-class")
+_UNAUTHENTICATED_HEADERS: Final = ("cache-control", "expires", "x-amz-storage-class")
 _header_pairs_codec: Final[StrictCodec[list[tuple[str, str]]]] = StrictCodec(list[tuple[str, str]], "a description")
-_NOT_COPIED_PREFIXES: Final = (_OBJECT_LOCK_PREFIX, "x-amz-storage-class")
+_UNCOPIED_HEADER_PREFIXES: Final = (_OBJECT_LOCK_PREFIX, "x-amz-storage-class")
 """A copy gets these headers only from its own request, never from its source."""
 _CHUNKED_ENCODING: Final = "aws-chunked"
 _MAX_OBJECT_TAGS: Final = 10
@@ -38,7 +38,7 @@ _MAX_TAG_VALUE_LENGTH: Final = 256
 _TAG_PATTERN: Final = re.compile(r"[\w .:/=+@-]*")
 
 
-def parse_description(headers: Mapping[str, str]) -> dict[str, str]:
+def parse_object_metadata_headers(headers: Mapping[str, str]) -> dict[str, str]:
     """Return the request headers that describe a new object, including its tags and locks.
 
     Raises ServiceError: MetadataTooLarge, or InvalidArgument or InvalidTag for a name that the storage service
@@ -91,7 +91,7 @@ def select_persistent_headers(headers: Mapping[str, str]) -> dict[str, str]:
     }
 
 
-def encode_sealed_description(headers: Mapping[str, str]) -> bytes:
+def encode_authenticated_headers(headers: Mapping[str, str]) -> bytes:
     """Return the canonical encoding of the headers that are authenticated with the object.
 
     Object stores may add caching and storage class headers, and may re-encode non-ASCII characters. The encoding leaves
@@ -100,12 +100,12 @@ def encode_sealed_description(headers: Mapping[str, str]) -> bytes:
     kept = [
         (name, " ".join(value.split()) if value.isascii() else "?")
         for name, value in sorted(select_persistent_headers(headers).items())
-        if name not in _UNSEALED_HEADERS and (value.strip(" \t") or name.startswith(_USER_METADATA_PREFIX))
+        if name not in _UNAUTHENTICATED_HEADERS and (value.strip(" \t") or name.startswith(_USER_METADATA_PREFIX))
     ]
     return _header_pairs_codec.encode(kept)
 
 
-def list_empty_metadata(headers: Mapping[str, str]) -> tuple[str, ...]:
+def list_empty_metadata_headers(headers: Mapping[str, str]) -> tuple[str, ...]:
     """Return the names of the user metadata headers whose value is empty."""
     metadata = [
         (name, value.strip(" \t")) for name, value in sorted(headers.items()) if name.startswith(_USER_METADATA_PREFIX)
@@ -113,10 +113,12 @@ def list_empty_metadata(headers: Mapping[str, str]) -> tuple[str, ...]:
     return tuple([name for name, value in metadata if not value])
 
 
-def merge_copy_description(source_headers: Mapping[str, str], request_headers: Mapping[str, str]) -> dict[str, str]:
+def merge_copied_object_headers(
+    source_headers: Mapping[str, str], request_headers: Mapping[str, str]
+) -> dict[str, str]:
     """Return the headers of a copied object that inherits its source's metadata, given the request's headers."""
-    kept = {name: value for name, value in source_headers.items() if not name.startswith(_NOT_COPIED_PREFIXES)}
-    return kept | {name: value for name, value in request_headers.items() if name.startswith(_NOT_COPIED_PREFIXES)}
+    kept = {name: value for name, value in source_headers.items() if not name.startswith(_UNCOPIED_HEADER_PREFIXES)}
+    return kept | {name: value for name, value in request_headers.items() if name.startswith(_UNCOPIED_HEADER_PREFIXES)}
 
 
 def parse_tagging_header(header: str) -> dict[str, str]:

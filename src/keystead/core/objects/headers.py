@@ -84,7 +84,13 @@ ENFORCED_OWNERSHIP: Final = "BucketOwnerEnforced"
 OBJECT_OWNERSHIPS: Final = (ENFORCED_OWNERSHIP, "BucketOwnerPreferred", "ObjectWriter")
 OWNER_ONLY_ACLS: Final = ("private", "bucket-owner-full-control", "bucket-owner-read")
 """Canned ACLs that grant nothing to anyone but the owner."""
-_SHARING_ACLS: Final = ("public-read", "public-read-write", "authenticated-read", "aws-exec-read", "log-delivery-write")
+_ACLS_GRANTING_ACCESS_TO_OTHERS: Final = (
+    "public-read",
+    "public-read-write",
+    "authenticated-read",
+    "aws-exec-read",
+    "log-delivery-write",
+)
 _DIRECTIVE_HEADERS: Final = ("x-amz-metadata-directive", "x-amz-tagging-directive")
 _STORAGE_CLASSES: Final = frozenset(
     ("STANDARD", "REDUCED_REDUNDANCY", "STANDARD_IA", "ONEZONE_IA", "INTELLIGENT_TIERING", "GLACIER_IR")
@@ -144,7 +150,7 @@ def _check_write_condition(operation: str, if_none_match: str) -> None:
 
 
 def _check_canned_acl(name: str) -> None:
-    if name in _SHARING_ACLS:
+    if name in _ACLS_GRANTING_ACCESS_TO_OTHERS:
         raise ServiceError("AccessControlListNotSupported", "The bucket does not allow ACLs")
     if name not in OWNER_ONLY_ACLS:
         raise ServiceError("InvalidArgument", f"{name} is not a canned ACL. Omit {ACL_HEADER}, or set it to private.")

@@ -16,14 +16,14 @@ from keystead.core.objects.buckets import DEFAULT_KEY_ALIAS, Bucket
 from keystead.core.objects.data_keys import StoredDataKey
 from keystead.core.objects.operations import KmsKeyRequirement
 from keystead.core.objects.requests import ObjectName, ObjectRequest
-from keystead.core.protocols.aws_json.extension import CREATE_KEY
+from keystead.core.protocols.aws_json.extension import CREATE_KEY_OPERATION
 from keystead.errors import ServiceError
 from keystead.identifiers import Region, root_arn
 
 METADATA_DIRECTIVE_HEADER: Final = "x-amz-metadata-directive"
 ENCRYPTION_CONTEXT_KEY: Final = "aws:s3:arn"
 """The encryption context entry that holds the object's ARN, as in Amazon S3."""
-FIRST_MATERIAL_ID: Final = "first"
+DEFAULT_KEY_MATERIAL_ID: Final = "first"
 """A fixed ID for the default key's first material, so that a repeated request does not create a second one."""
 
 
@@ -132,9 +132,9 @@ def build_default_key_request(bucket: Bucket) -> KeyRequest:
     if bucket.default_key:
         raise ServiceError("NotFoundException", f"The default key of the bucket does not exist: {bucket.default_key}")
     return _build_request(
-        CREATE_KEY,
+        CREATE_KEY_OPERATION,
         KeyId=DEFAULT_KEY_ALIAS.removeprefix("alias/"),
-        KeyMaterialId=FIRST_MATERIAL_ID,
+        KeyMaterialId=DEFAULT_KEY_MATERIAL_ID,
         Description="Default key that protects objects of the storage service when no other key is named",
         Policy=build_default_key_policy(bucket),
     )

@@ -21,7 +21,7 @@ class KmsKeyRequirement(Enum):
     NONE = "none"
     NEW = "new data key"
     READ = "decrypt the data key"
-    PARTS = "decrypt the data key to tell about parts"
+    PARTS = "decrypt the data key, if the request asks about parts"
     COPY = "encrypt the data key again"
 
 

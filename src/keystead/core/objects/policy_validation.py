@@ -6,7 +6,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from keystead.core.objects.conditions import require_known_keys
+from keystead.core.objects.conditions import require_supported_condition_keys
 from keystead.core.objects.operations import OPERATIONS, Scope
 from keystead.core.policy.budget import Budget
 from keystead.core.policy.compiled import covers_action
@@ -49,7 +49,7 @@ def find_inapplicable_actions(statement: Statement) -> Iterator[str]:
             continue
         alone = replace(statement, actions=PolicyElementValues((text,)))
         scopes = {scope for action, scope in _SCOPE_BY_ACTION.items() if covers_action(alone, action, Budget())}
-        if scopes and not any(_may_match(resource, scope) for resource in resources.texts for scope in scopes):
+        if scopes and not any(_may_match_scope(resource, scope) for resource in resources.texts for scope in scopes):
             yield text
 
 
@@ -71,7 +71,7 @@ def check_bucket_policy(document: PolicyDocument, bucket: str) -> None:
                 f"Use arn:aws:s3:::{bucket} for actions on the bucket, and arn:aws:s3:::{bucket}/* for its objects."
             )
 
-    require_known_keys(document)
+    require_supported_condition_keys(document)
     check_statements(document.statements, check)
 
 
@@ -95,7 +95,7 @@ def _is_inapplicable(statement: Statement) -> bool:
     return statement.actions is not None and all(next(inapplicable, None) == text for text in statement.actions.texts)
 
 
-def _may_match(resource: str, scope: Scope) -> bool:
+def _may_match_scope(resource: str, scope: Scope) -> bool:
     """Whether a policy's resource ARN can match a resource of this scope: the service, a bucket or an object."""
     name = resource.split(":", 5)[-1]
     if scope == "service":

@@ -14,7 +14,7 @@ from keystead.core.policy.document import Effect, Statement
 from keystead.core.policy.literals import parse_ip_range
 
 _ACCOUNT_PATTERN: Final = re.compile(r"[0-9]{12}")
-_FIXED_VALUE_PATTERNS: Final = {
+_NON_PUBLIC_VALUE_PATTERNS: Final = {
     "aws:principalaccount": _ACCOUNT_PATTERN,
     "kms:calleraccount": _ACCOUNT_PATTERN,
     "aws:principalarn": re.compile(r"arn:aws:(?:iam|sts)::[0-9]{12}:.*"),
@@ -30,12 +30,16 @@ def find_public_statement(statements: Iterable[Statement]) -> int | None:
     """Return the number, counted from 1, of the first statement that makes a policy public; None if there is none."""
     for number, statement in enumerate(statements, 1):
         is_open = statement.all_but_principals or (statement.principals is not None and statement.principals.everyone)
-        if statement.effect is Effect.ALLOW and is_open and not any(map(_excludes_strangers, statement.conditions)):
+        if (
+            statement.effect is Effect.ALLOW
+            and is_open
+            and not any(map(_restricts_to_known_callers, statement.conditions))
+        ):
             return number
     return None
 
 
-def _excludes_strangers(condition: Condition) -> bool:
+def _restricts_to_known_callers(condition: Condition) -> bool:
     if condition.if_exists or condition.qualifier == "ForAllValues":  # both hold for requests without the key
         return False
     key = fold_case(condition.key)
@@ -46,4 +50,4 @@ def _excludes_strangers(condition: Condition) -> bool:
         return False
     if CONDITION_KEY_SOURCES.get(key) is ConditionValueSource.NOBODY:  # such as aws:SourceVpc, which no request has
         return True
-    return key in _FIXED_VALUE_PATTERNS and all(map(_FIXED_VALUE_PATTERNS[key].fullmatch, condition.values))
+    return key in _NON_PUBLIC_VALUE_PATTERNS and all(map(_NON_PUBLIC_VALUE_PATTERNS[key].fullmatch, condition.values))

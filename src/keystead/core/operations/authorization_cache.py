@@ -16,7 +16,7 @@ from keystead.core.policy.request import RequestContext
 T = TypeVar("T")
 _REQUEST_OVERHEAD_BYTES: Final = 512
 """Upper bound of an authorization request's size without its keys and attached policies."""
-_VALUES_OVERHEAD_BYTES: Final = 256
+_CONDITION_VALUES_OVERHEAD_BYTES: Final = 256
 """Upper bound of the overhead of a few condition values."""
 
 
@@ -88,7 +88,8 @@ class AuthorizationCache:
         self._requests.put(authorization, keys_read, _estimate_size(authorization))
         if keys_read.any_read:
             values = keys_read.read_values(request_context)
-            self._allowed.put((keys_read, values), True, _VALUES_OVERHEAD_BYTES + sum(map(len, map(str, values))))  # noqa: FBT003
+            size = _CONDITION_VALUES_OVERHEAD_BYTES + sum(map(len, map(str, values)))
+            self._allowed.put((keys_read, values), True, size)  # noqa: FBT003
 
 
 class _ConditionKeyDependencies:

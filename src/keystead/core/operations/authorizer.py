@@ -5,7 +5,7 @@ from typing import Final, TypeVar
 
 from keystead.core.identities.caller import build_caller_principal, list_attached_policies
 from keystead.core.keys.record import GRANTS_ATTACHMENT, POLICY_ATTACHMENT, VerifiedKeyRecord
-from keystead.core.operations.access.grant_index import GRANT_BYTES_PER_BUDGET_STEP, GrantIndex
+from keystead.core.operations.access.grant_index import GRANT_BYTES_PER_EVALUATION_STEP, GrantIndex
 from keystead.core.operations.authorization_cache import AuthorizationCache, SizeLimitedCache
 from keystead.core.operations.conditions import (
     format_boolean,
@@ -20,8 +20,8 @@ from keystead.core.policy.budget import Budget, EvaluationThrottle
 from keystead.core.policy.compiled import CompiledPolicy, compile_policy
 from keystead.core.policy.decision import require_allowed
 from keystead.core.policy.document import PolicyKind, parse_policy
-from keystead.core.policy.evaluation import AttachedPolicies, evaluate, evaluate_retirement
-from keystead.core.policy.grants import Grant, NewGrant, depends_on_request, match_retiring_principal
+from keystead.core.policy.evaluation import AttachedPolicies, evaluate, evaluate_grant_retirement
+from keystead.core.policy.grants import Grant, NewGrant, depends_on_request_parameters, match_retiring_principal
 from keystead.core.policy.key_policy import check_policy_lockout
 from keystead.core.policy.named_principals import replace_arns_by_ids, require_existing_principals
 from keystead.core.policy.principals import Principal
@@ -76,7 +76,9 @@ class PolicyAuthorizer:
         policy = self._get_key_policy(key, context)
         grants = self._get_grant_index(key, context).find_matching(access.action, caller) if key.metadata.grants else ()
         constraint_inputs = (
-            access.constraint_inputs() if any(depends_on_request(grant, access.action) for grant in grants) else ()
+            access.constraint_inputs()
+            if any(depends_on_request_parameters(grant, access.action) for grant in grants)
+            else ()
         )
         self._evaluate(
             context,
@@ -106,7 +108,7 @@ class PolicyAuthorizer:
         """Cache an allowed request, with the condition keys that were read for each permission."""
         self._authorization_cache.add(authorization, request_context)
 
-    def charge(self, context: OperationContext, steps: int) -> None:
+    def charge_evaluation_steps(self, context: OperationContext, steps: int) -> None:
         """Count policy evaluation steps against the account's rate limit; raises ThrottlingException above it."""
         self._run_throttled(context, lambda budget: budget.spend(steps))
 
@@ -118,7 +120,9 @@ class PolicyAuthorizer:
         request = _build_evaluation_request(context, access, caller, _build_request_context(context, access, caller))
         caller_match, identity = match_retiring_principal(grant, caller, issuer), self._get_attached_policies(context)
         require_allowed(
-            self._run_throttled(context, lambda budget: evaluate_retirement(request, caller_match, identity, budget)),
+            self._run_throttled(
+                context, lambda budget: evaluate_grant_retirement(request, caller_match, identity, budget)
+            ),
             request,
         )
 
@@ -207,7 +211,7 @@ class PolicyAuthorizer:
 
 
 def _build_grant_index(encoded: bytes, budget: Budget) -> GrantIndex:
-    budget.spend(len(encoded) // GRANT_BYTES_PER_BUDGET_STEP)
+    budget.spend(len(encoded) // GRANT_BYTES_PER_EVALUATION_STEP)
     return GrantIndex(encoded)
 
 

@@ -29,29 +29,39 @@ from keystead.core.operations.required_permissions import RequiredPermissions
 from keystead.core.policy.condition_keys import ConditionValue
 from keystead.core.policy.grants import Grant, NewGrant
 from keystead.core.policy.request import RequestContext
-from keystead.core.protocols.aws_json.extension import END_KEY_MATERIAL, HAND_OVER_KEY, SHRED_KEY, SUSPEND_KEY
+from keystead.core.protocols.aws_json.extension import (
+    END_KEY_MATERIAL_OPERATION,
+    HAND_OVER_KEY_OPERATION,
+    SHRED_KEY_OPERATION,
+    SUSPEND_KEY_OPERATION,
+)
 from keystead.core.protocols.aws_json.model import Shape
 from keystead.core.protocols.event_counts import CountQuery
-from keystead.core.protocols.event_lookup import EventPage
+from keystead.core.protocols.event_lookup import EventPageRequest
 from keystead.core.protocols.proof import Claims, IdentityPolicyClaims
 from keystead.core.replication.message import ReplicationMessenger
 from keystead.errors import ProofReplayed, ServiceError
 from keystead.identifiers import AccountId, AliasName, KeyId, Region
 
-EventPermitIssuer: TypeAlias = Callable[[EventPage | CountQuery, int], bytes]
+EventPermitIssuer: TypeAlias = Callable[[EventPageRequest | CountQuery, int], bytes]
 """Returns a module's permit to read or count events until a time, in milliseconds since the Unix epoch."""
 ConstraintInputs: TypeAlias = tuple[Mapping[str, str], NewGrant | None]
 """The values that grant constraints test: the encryption context and, for ``kms:CreateGrant``, the new grant."""
-MAX_KEY_CHANGES_PER_PROOF_LIFETIME: Final = 256
+MAX_RECENT_CHANGES_PER_KEY: Final = 256
 """Limit on the changes to one key within the time for which an authenticated request stays valid. The key's metadata
 must remember each of these requests to prevent replay.
 """
-MAX_RECENT_CHANGES_FOR_REVOKE: Final = 384
+MAX_RECENT_CHANGES_FOR_REVOKE_GRANT: Final = 384
 """A higher limit for RevokeGrant, so that an attacker cannot block it by creating grants."""
 MAX_RECENT_CHANGES_FOR_LOCKDOWN: Final = 512
 """The highest limit, for operations that restrict a key, so that less privileged callers cannot block them."""
-_KEYSTEAD_LOCKDOWN_OPERATIONS: Final = (END_KEY_MATERIAL, HAND_OVER_KEY, SHRED_KEY, SUSPEND_KEY)
-_MAX_RECENT_CHANGES_BY_OPERATION: Final = {"RevokeGrant": MAX_RECENT_CHANGES_FOR_REVOKE} | dict.fromkeys(
+_KEYSTEAD_LOCKDOWN_OPERATIONS: Final = (
+    END_KEY_MATERIAL_OPERATION,
+    HAND_OVER_KEY_OPERATION,
+    SHRED_KEY_OPERATION,
+    SUSPEND_KEY_OPERATION,
+)
+_MAX_RECENT_CHANGES_BY_OPERATION: Final = {"RevokeGrant": MAX_RECENT_CHANGES_FOR_REVOKE_GRANT} | dict.fromkeys(
     ("DeleteImportedKeyMaterial", "DisableKey", "PutKeyPolicy", "ScheduleKeyDeletion", *_KEYSTEAD_LOCKDOWN_OPERATIONS),
     MAX_RECENT_CHANGES_FOR_LOCKDOWN,
 )
@@ -124,7 +134,7 @@ class Authorizer(Protocol):
     def cache_allowed(self, authorization: AuthorizationRequest, request_context: Sequence[RequestContext]) -> None:
         """Cache an allowed request, with the condition keys that were read for each permission."""
 
-    def charge(self, context: "OperationContext", steps: int) -> None:
+    def charge_evaluation_steps(self, context: "OperationContext", steps: int) -> None:
         """Count expensive work, such as policy evaluation, against the rate limit of the caller's account.
 
         Raises:
@@ -147,7 +157,7 @@ class Authorizer(Protocol):
         """
 
 
-class BatchSlice(msgspec.Struct, frozen=True, gc=False):
+class BatchTimeSlice(msgspec.Struct, frozen=True, gc=False):
     """The part of a batch that a module runs before it pauses the batch to serve other requests."""
 
     begin: int = 0
@@ -156,7 +166,7 @@ class BatchSlice(msgspec.Struct, frozen=True, gc=False):
     """Returns whether the time for this part, multiplied by the argument, has run out."""
 
 
-WHOLE_BATCH_SLICE: Final = BatchSlice()
+UNLIMITED_TIME_SLICE: Final = BatchTimeSlice()
 
 
 class BatchAuditGroup(msgspec.Struct, frozen=True, gc=False):
@@ -192,7 +202,7 @@ class OperationContext(msgspec.Struct, frozen=True, gc=False):
     """
     replication_message: bytes = b""
     """The other region's message about this request; empty in the first round."""
-    part: BatchSlice = WHOLE_BATCH_SLICE
+    part: BatchTimeSlice = UNLIMITED_TIME_SLICE
     permit_events: EventPermitIssuer = lambda _page, _expires: b""
 
     @property
@@ -224,7 +234,7 @@ class OperationResult(msgspec.Struct, frozen=True, gc=False):
     """Whether items of the batch remain. If so, the response has only the results of this part."""
 
 
-def open_changed_key(
+def build_record_after_change(
     context: OperationContext, change: KeyTransaction, before: VerifiedKeyRecord | None = None
 ) -> VerifiedKeyRecord:
     """Return the key record that results from a change to exactly one key; ``before`` is None for a new key."""
@@ -244,7 +254,9 @@ def build_key_change(context: OperationContext, key: VerifiedKeyRecord, **change
         ProofReplayed: this authenticated request has already changed the key.
         ServiceError: ThrottlingException if the key has too many recent changes, or one by the same signed request.
     """
-    return build_next_state(context.vault, key, recent=add_recent_proof(context, key.metadata.recent), **change)
+    return build_next_state(
+        context.vault, key, recent=add_replay_protection_entry(context, key.metadata.recent), **change
+    )
 
 
 def record_signed_request(context: OperationContext, key: VerifiedKeyRecord) -> KeyTransaction | None:
@@ -261,7 +273,7 @@ def record_signed_request(context: OperationContext, key: VerifiedKeyRecord) -> 
     return KeyTransaction((build_key_change(context, key),))
 
 
-def add_recent_proof(
+def add_replay_protection_entry(
     context: OperationContext, before: tuple[ReplayProtectionEntry, ...] = ()
 ) -> tuple[ReplayProtectionEntry, ...]:
     """Return the key's unexpired replay protection entries, plus one for this request.
@@ -287,6 +299,6 @@ def add_recent_proof(
             "ThrottlingException",
             "An identical request that was signed in the same second has already changed the key. Sign it again.",
         )
-    if len(live) >= _MAX_RECENT_CHANGES_BY_OPERATION.get(context.claims.action, MAX_KEY_CHANGES_PER_PROOF_LIFETIME):
+    if len(live) >= _MAX_RECENT_CHANGES_BY_OPERATION.get(context.claims.action, MAX_RECENT_CHANGES_PER_KEY):
         raise build_throttling_error()
     return (*live, entry)

@@ -15,7 +15,9 @@ from keystead.core.protocols.key_store_requests import KeyStoreTask
 from keystead.errors import FormatError
 
 
-def build_key_action(metadata: KeyMetadata, task: KeyStoreTask, content: Callable[[], bytes] = bytes) -> KeyStoreAction:
+def build_backing_key_action(
+    metadata: KeyMetadata, task: KeyStoreTask, content: Callable[[], bytes] = bytes
+) -> KeyStoreAction:
     """Build a request for the custom key store to use the key that backs this KMS key."""
     backing_key = metadata.external_backing_key
     if backing_key is None:
@@ -48,5 +50,5 @@ def is_key_store_connected(context: OperationContext, metadata: KeyMetadata) -> 
     """Whether the key's custom key store is connected; true if the key is not in a key store."""
     return (
         metadata.external_backing_key is None
-        or context.key_stores.get_response(context, build_key_action(metadata, "look")).content != b""
+        or context.key_stores.get_response(context, build_backing_key_action(metadata, "look")).content != b""
     )

@@ -16,12 +16,12 @@ from msgspec.structs import replace
 from keystead.core.keys.kmip import (
     build_index_changes,
     compute_name_digest,
-    format_name_entry,
+    format_name_index_entry,
     get_owner_name,
-    is_callers_object,
     is_from_kmip_client,
+    is_kmip_object_of_caller,
 )
-from keystead.core.keys.metadata import KeyMetadata, KmipBinding
+from keystead.core.keys.metadata import KeyMetadata, KmipObjectMetadata
 from keystead.core.keys.next_state import write_metadata
 from keystead.core.keys.record import (
     KMIP_ATTRIBUTES_ATTACHMENT,
@@ -32,10 +32,15 @@ from keystead.core.keys.record import (
     VerifiedKeyRecord,
 )
 from keystead.core.keys.specs import ENCRYPT_DECRYPT, SYMMETRIC_DEFAULT
-from keystead.core.keys.states import has_ended
+from keystead.core.keys.states import is_deleted_or_shredded
 from keystead.core.keys.versions import build_key_version
 from keystead.core.operations import conditions
-from keystead.core.operations.context import OperationContext, OperationResult, add_recent_proof, build_key_change
+from keystead.core.operations.context import (
+    OperationContext,
+    OperationResult,
+    add_replay_protection_entry,
+    build_key_change,
+)
 from keystead.core.operations.lifecycle.creation import derive_key_id
 from keystead.core.operations.lifecycle.last_usage import record_last_use
 from keystead.core.operations.lifecycle.states import schedule_key_deletion
@@ -53,7 +58,7 @@ from keystead.identifiers import AccountId, KeyId, Region, is_key_id
 from keystead.primitives.digest import sha256
 from keystead.primitives.secret import wipe
 
-_VALUE_CONTEXT: Final = ServiceEncryptionContext({"kmip": "value"})
+_OBJECT_VALUE_ENCRYPTION_CONTEXT: Final = ServiceEncryptionContext({"kmip": "value"})
 """The encryption context of KMIP object values.
 
 An ordinary Decrypt request cannot decrypt a value, because ``require_usage`` rejects keys that protect KMIP objects.
@@ -61,7 +66,7 @@ An ordinary Decrypt request cannot decrypt a value, because ``require_usage`` re
 _DESCRIPTION_PREFIX: Final = "KMIP object "
 
 
-def require_matching_service(claims: Claims) -> None:
+def check_authentication_method(claims: Claims) -> None:
     """Raise AccessDeniedException unless the caller's authentication method is allowed for this operation.
 
     A TLS client certificate allows only KMIP operations. An access key allows no KMIP operation except
@@ -74,7 +79,7 @@ def require_matching_service(claims: Claims) -> None:
                 "AccessDeniedException",
                 "A TLS client certificate can authenticate only an IAM user, for KMIP operations.",
             )
-    elif claims.action in kmip.KMIP_OPERATIONS and claims.action != kmip.CREATE_KMIP_OBJECTS:
+    elif claims.action in kmip.KMIP_OPERATIONS and claims.action != kmip.CREATE_KMIP_OBJECTS_OPERATION:
         # Keeps the values of objects away from front ends, and from anybody who has only an access key.
         raise ServiceError("AccessDeniedException", f"Only the KMIP service can call {claims.action}.")
 
@@ -106,7 +111,7 @@ def plan_describe_lookup(
     if request.key_id is not None and request.owner is None and request.name is None:
         reference = parse_key_id_reference(request.key_id, account, region)
     elif request.key_id is None and request.owner is not None and request.name is not None:
-        entry = format_name_entry(get_owner_name(request.owner), compute_name_digest(request.name))
+        entry = format_name_index_entry(get_owner_name(request.owner), compute_name_digest(request.name))
         reference = AliasReference(account, region, entry)
     else:
         raise build_validation_error("Specify either KeyId, or Owner and Name")
@@ -117,7 +122,7 @@ def plan_describe_lookup(
 
 def plan_list_lookup(request: kmip.ListKmipObjectsRequest, account: AccountId, region: Region) -> KmipObjectsPage:
     """Return the lookup for a page of an owner's objects."""
-    after = decode_marker(kmip.LIST_KMIP_OBJECTS, request.marker)
+    after = decode_marker(kmip.LIST_KMIP_OBJECTS_OPERATION, request.marker)
     if after and not is_key_id(after):
         raise ServiceError("InvalidMarkerException")
     return KmipObjectsPage(account, region, KeyId(after), kmip.OBJECTS_PER_PAGE, get_owner_name(request.owner))
@@ -129,7 +134,7 @@ def create_objects(
     """Create each object together with its key and its index entries, all in one transaction."""
     owner = _choose_owner(context.claims, request)
     names = [name for new in request.objects for name in new.names or ()]
-    _require_distinct(names)
+    _require_distinct_names(names)
     # The key IDs (two for a key pair) are derived from the request's ID, so a replayed request fails because its keys
     # already exist.
     proofs = (context.claims, replace(context.claims, id=sha256(context.claims.id)))[: len(request.objects)]
@@ -138,7 +143,10 @@ def create_objects(
         _create_object(context, new, owner, key_id, next((other for other in key_ids if other != key_id), None))
         for new, key_id in zip(request.objects, key_ids, strict=True)
     ]
-    objects = [_describe(metadata, new.attributes) for (metadata, _), new in zip(created, request.objects, strict=True)]
+    objects = [
+        _build_object_response(metadata, new.attributes)
+        for (metadata, _), new in zip(created, request.objects, strict=True)
+    ]
     entries = [entry for metadata, _ in created for entry in build_index_changes(None, metadata)]
     return OperationResult(
         kmip.KmipObjectList(objects=objects), KeyTransaction(tuple([change for _, change in created]), tuple(entries))
@@ -150,7 +158,7 @@ def describe_object(
 ) -> OperationResult:
     """Return an object without its value."""
     (key,) = keys
-    return OperationResult(_describe_stored(key))
+    return OperationResult(_describe_stored_object(key))
 
 
 def get_object(
@@ -158,8 +166,10 @@ def get_object(
 ) -> OperationResult:
     """Return an object with its value. This counts as a use of the key, like Decrypt."""
     (key,) = keys
-    described = _describe_stored(key)
-    value = context.vault.decrypt(key, CiphertextBlob.decode(key.get_attachment(KMIP_VALUE_ATTACHMENT)), _VALUE_CONTEXT)
+    described = _describe_stored_object(key)
+    value = context.vault.decrypt(
+        key, CiphertextBlob.decode(key.get_attachment(KMIP_VALUE_ATTACHMENT)), _OBJECT_VALUE_ENCRYPTION_CONTEXT
+    )
     # The encoder reads the buffer directly. A conversion to bytes would leave a copy that cannot be wiped.
     result = OperationResult(replace(described, value=cast(bytes, value)), secrets=(value,))
     return record_last_use("Decrypt", context, keys, result)
@@ -173,11 +183,14 @@ def list_objects(
         raise ServiceError("AccessDeniedException", "A client can list only its own objects.")
     page = keys[: kmip.OBJECTS_PER_PAGE]
     objects = [
-        _describe_stored(key)
+        _describe_stored_object(key)
         for key in page
-        if is_callers_object(key.metadata, context.claims) and not has_ended(key.metadata, context.now)
+        if is_kmip_object_of_caller(key.metadata, context.claims)
+        and not is_deleted_or_shredded(key.metadata, context.now)
     ]
-    marker = encode_marker(kmip.LIST_KMIP_OBJECTS, page[-1].metadata.key_id) if len(keys) > len(page) else None
+    marker = (
+        encode_marker(kmip.LIST_KMIP_OBJECTS_OPERATION, page[-1].metadata.key_id) if len(keys) > len(page) else None
+    )
     return OperationResult(kmip.KmipObjectList(objects=objects, next_marker=marker))
 
 
@@ -186,12 +199,12 @@ def update_object(
 ) -> OperationResult:
     """Replace the attributes and names; raises ConflictException if they have changed since the caller read them."""
     (key,) = keys
-    before, names = _get_binding(key.metadata), request.names or []
-    _require_distinct(names)
+    before, names = _get_kmip_metadata(key.metadata), request.names or []
+    _require_distinct_names(names)
     if request.revision != before.revision:
         raise ServiceError("ConflictException", "The attributes of the object have changed since they were read.")
     binding = replace(
-        before, attributes=sha256(request.attributes), names=_compute_digests(names), revision=before.revision + 1
+        before, attributes=sha256(request.attributes), names=_compute_name_digests(names), revision=before.revision + 1
     )
     description = key.metadata.description
     if description.startswith(_DESCRIPTION_PREFIX):  # otherwise an administrator has replaced it
@@ -205,7 +218,8 @@ def update_object(
     )
     after = replace(key.metadata, kmip=binding)
     return OperationResult(
-        _describe(after, request.attributes), KeyTransaction((change,), build_index_changes(key.metadata, after))
+        _build_object_response(after, request.attributes),
+        KeyTransaction((change,), build_index_changes(key.metadata, after)),
     )
 
 
@@ -246,21 +260,21 @@ def _create_object(
         description=_format_description(owner, names),
         versions=(),
         policy=b"",  # set by write_metadata
-        recent=add_recent_proof(context),
+        recent=add_replay_protection_entry(context),
     )
-    token = context.vault.generate_token(metadata, 1)
+    token = context.vault.generate_key_token(metadata, 1)
     metadata = replace(metadata, versions=(build_key_version(token, context.now, "CREATED"),))
     value = bytearray(new.value) if new.value else context.vault.generate_random(new.random_bytes or 0)
     try:
         key = VerifiedKeyRecord(metadata, b"", {1: token.change.token}, {})
-        ciphertext = context.vault.make_encryptor(key, _VALUE_CONTEXT)(value)
+        ciphertext = context.vault.make_encryptor(key, _OBJECT_VALUE_ENCRYPTION_CONTEXT)(value)
     finally:
         wipe(value)
-    binding = KmipBinding(
+    binding = KmipObjectMetadata(
         owner=owner,
         value=sha256(ciphertext),
         attributes=sha256(new.attributes),
-        names=_compute_digests(names),
+        names=_compute_name_digests(names),
         revision=1,
         linked=linked,
     )
@@ -273,12 +287,12 @@ def _create_object(
     return metadata, write_metadata(context.vault, metadata, tokens=(token.change,), attachments=attachments)
 
 
-def _require_distinct(names: Sequence[str]) -> None:
+def _require_distinct_names(names: Sequence[str]) -> None:
     if len(set(names)) != len(names):
         raise build_validation_error("The request contains the same KMIP object name more than once")
 
 
-def _compute_digests(names: Sequence[str]) -> tuple[bytes, ...]:
+def _compute_name_digests(names: Sequence[str]) -> tuple[bytes, ...]:
     return tuple(sorted(map(compute_name_digest, names)))
 
 
@@ -287,12 +301,12 @@ def _format_description(owner: str, names: Sequence[str]) -> str:
     return f'{_DESCRIPTION_PREFIX}"{names[0]}" of {owner}' if names else f"{_DESCRIPTION_PREFIX}of {owner}"
 
 
-def _describe_stored(key: VerifiedKeyRecord) -> kmip.KmipObject:
-    return _describe(key.metadata, key.get_attachment(KMIP_ATTRIBUTES_ATTACHMENT))
+def _describe_stored_object(key: VerifiedKeyRecord) -> kmip.KmipObject:
+    return _build_object_response(key.metadata, key.get_attachment(KMIP_ATTRIBUTES_ATTACHMENT))
 
 
-def _describe(metadata: KeyMetadata, attributes: bytes) -> kmip.KmipObject:
-    binding = _get_binding(metadata)
+def _build_object_response(metadata: KeyMetadata, attributes: bytes) -> kmip.KmipObject:
+    binding = _get_kmip_metadata(metadata)
     return kmip.KmipObject(
         key_id=metadata.key_id,
         attributes=attributes,
@@ -302,7 +316,7 @@ def _describe(metadata: KeyMetadata, attributes: bytes) -> kmip.KmipObject:
     )
 
 
-def _get_binding(metadata: KeyMetadata) -> KmipBinding:
+def _get_kmip_metadata(metadata: KeyMetadata) -> KmipObjectMetadata:
     if metadata.kmip is None:
         raise RecordError("the key does not protect a KMIP object")
     return metadata.kmip

@@ -9,7 +9,7 @@ from keystead.core.keys.attachments import KeyAlias, KeyGrant, decode_aliases
 from keystead.core.keys.description import to_api_timestamp
 from keystead.core.keys.metadata import KeyMetadata
 from keystead.core.keys.record import ALIASES_ATTACHMENT, VerifiedKeyRecord
-from keystead.core.keys.states import has_ended
+from keystead.core.keys.states import is_deleted_or_shredded
 from keystead.core.operations.access.grant_index import load_grants, normalize_grant_principal
 from keystead.core.operations.access.grant_tokens import is_grant_id
 from keystead.core.operations.access.grants import build_grant_entry, require_principal_arn
@@ -23,7 +23,7 @@ from keystead.errors import ServiceError
 from keystead.identifiers import AccountId, AliasName, KeyId, Region, alias_arn, is_alias_name, is_key_id
 
 KEY_OWNER_SELF: Final = "SELF"
-RETIRABLE_KEYS_PER_PAGE: Final = 12
+KEYS_PER_RETIRABLE_GRANTS_PAGE: Final = 12
 """Keys per page of ListRetirableGrants; few enough that all their grants fit into one message to a module."""
 _LIST_RETIRABLE_GRANTS: Final = "ListRetirableGrants"
 
@@ -60,7 +60,7 @@ def list_keys(
     """List ids and ARNs of a page of keys in any state. Omits deleted and shredded keys."""
     limit = get_page_size("ListKeys", request.limit)
     listed = [key.metadata for key in keys]
-    page_items = [metadata for metadata in listed[:limit] if not has_ended(metadata, context.now)]
+    page_items = [metadata for metadata in listed[:limit] if not is_deleted_or_shredded(metadata, context.now)]
     entries = [shapes.KeyListEntry(key_id=metadata.key_id, key_arn=metadata.arn) for metadata in page_items]
     is_truncated = len(listed) > limit
     marker = encode_marker("ListKeys", listed[limit - 1].key_id) if is_truncated else None
@@ -86,7 +86,7 @@ def list_aliases(
     entries = [
         _build_alias_entry(key.metadata, require_alias(key, name))
         for name, key in names_and_keys[:limit]
-        if not has_ended(key.metadata, context.now)
+        if not is_deleted_or_shredded(key.metadata, context.now)
     ]
     is_truncated = len(names_and_keys) > limit
     marker = encode_marker("ListAliases", names_and_keys[limit - 1][0]) if is_truncated else None
@@ -109,8 +109,8 @@ def plan_retirable_grants_lookup(
     """Return the lookup for keys with grants that the principal may retire, starting at the marker."""
     principal = _get_retiring_principal(request)
     get_page_size(_LIST_RETIRABLE_GRANTS, request.limit)
-    start, _ = _parse_retirable_marker(request)
-    return RetirableGrantsPage(region, normalize_grant_principal(principal), start, RETIRABLE_KEYS_PER_PAGE)
+    start, _ = _parse_retirable_grants_marker(request)
+    return RetirableGrantsPage(region, normalize_grant_principal(principal), start, KEYS_PER_RETIRABLE_GRANTS_PAGE)
 
 
 def get_list_retirable_permissions(request: shapes.ListRetirableGrantsRequest) -> RequiredPermissions:
@@ -125,8 +125,8 @@ def list_retirable_grants(
     name = normalize_grant_principal(_get_retiring_principal(request))
     _require_same_account(context, _get_retiring_principal(request), name)
     name = context.claims.existing_principals.get(name, name)
-    limit, after = get_page_size(_LIST_RETIRABLE_GRANTS, request.limit), _parse_retirable_marker(request)
-    grants_by_key = _load_grants_within_budget(context, keys[:RETIRABLE_KEYS_PER_PAGE])
+    limit, after = get_page_size(_LIST_RETIRABLE_GRANTS, request.limit), _parse_retirable_grants_marker(request)
+    grants_by_key = _load_grants_within_budget(context, keys[:KEYS_PER_RETIRABLE_GRANTS_PAGE])
     found = [
         (metadata, grant)
         for metadata, grants in grants_by_key
@@ -153,7 +153,7 @@ def _load_grants_within_budget(
     for key in keys:
         try:
             grants_by_key.append(
-                (key.metadata, () if has_ended(key.metadata, context.now) else load_grants(context, key))
+                (key.metadata, () if is_deleted_or_shredded(key.metadata, context.now) else load_grants(context, key))
             )
         except ServiceError:
             if not grants_by_key:
@@ -180,7 +180,7 @@ def _require_same_account(context: OperationContext, principal: str, name: str) 
         )
 
 
-def _parse_retirable_marker(request: shapes.ListRetirableGrantsRequest) -> tuple[KeyId, str]:
+def _parse_retirable_grants_marker(request: shapes.ListRetirableGrantsRequest) -> tuple[KeyId, str]:
     """Return the first key of the page, and the id of its last grant that was already listed (or an empty string)."""
     position = decode_marker(_LIST_RETIRABLE_GRANTS, request.marker)
     key_id, _, grant_id = position.partition("/")

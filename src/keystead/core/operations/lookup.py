@@ -8,7 +8,7 @@ from typing import Literal, TypeAlias
 
 import msgspec
 
-from keystead.core.keys.metadata import PENDING_VERSION, KeyMetadata
+from keystead.core.keys.metadata import PENDING_VERSION_NUMBER, KeyMetadata
 from keystead.core.keys.record import ALIASES_ATTACHMENT, TAGS_ATTACHMENT, KeyRecord, VerifiedKeyRecord
 from keystead.core.operations.references import (
     AliasReference,
@@ -50,10 +50,12 @@ class KeyLookup(msgspec.Struct, frozen=True, gc=False):
             case "newest":
                 return {max(tokens): tokens[max(tokens)]} if len(tokens) > 1 else tokens
             case "pending":
-                return {PENDING_VERSION: tokens[PENDING_VERSION]} if PENDING_VERSION in tokens else {}
+                return (
+                    {PENDING_VERSION_NUMBER: tokens[PENDING_VERSION_NUMBER]} if PENDING_VERSION_NUMBER in tokens else {}
+                )
             case number:
                 held = (
-                    number if number in tokens else PENDING_VERSION
+                    number if number in tokens else PENDING_VERSION_NUMBER
                 )  # still pending here, but in use in another region
                 return {held: tokens[held]} if held in tokens else {}
 

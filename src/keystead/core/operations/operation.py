@@ -17,10 +17,15 @@ from typing import Any, Final, Literal, TypeAlias
 
 from msgspec import structs
 
-from keystead.core.keys.kmip import is_callers_object
+from keystead.core.keys.kmip import is_kmip_object_of_caller
 from keystead.core.keys.metadata import KeyMetadata
 from keystead.core.keys.record import VerifiedKeyRecord
-from keystead.core.keys.states import RejectingStates, check_key_state, has_ended, is_state_determined_by_metadata
+from keystead.core.keys.states import (
+    RejectingStates,
+    check_key_state,
+    is_deleted_or_shredded,
+    is_state_determined_by_metadata,
+)
 from keystead.core.operations.access.grant_tokens import validate_grant_tokens
 from keystead.core.operations.conditions import ConditionBuilder, ConditionInputs, ConditionKeys, get_empty_conditions
 from keystead.core.operations.context import (
@@ -32,7 +37,7 @@ from keystead.core.operations.context import (
 )
 from keystead.core.operations.grant_constraints import get_encryption_context, get_requested_grant
 from keystead.core.operations.key_stores import is_key_store_connected
-from keystead.core.operations.lifecycle.last_usage import TRACKED_OPERATIONS, record_last_use
+from keystead.core.operations.lifecycle.last_usage import USAGE_TRACKED_OPERATIONS, record_last_use
 from keystead.core.operations.lookup import Lookup, RequiredKeysLookup, verify_lookup
 from keystead.core.operations.preconditions import build_dry_run_error
 from keystead.core.operations.quotas import QuotaSelector
@@ -44,16 +49,16 @@ from keystead.core.operations.references import (
     is_in_account,
 )
 from keystead.core.operations.required_permissions import PermissionsGetter, RequiredPermission
-from keystead.core.operations.signers import require_signature, require_signed_after_alias
+from keystead.core.operations.signers import require_signature, require_signed_after_alias_update
 from keystead.core.policy.decision import AccessDenied, build_unknown_resource_error
 from keystead.core.policy.named_principals import PrincipalRenamer
 from keystead.core.policy.request import RequestContext
 from keystead.core.protocols.aws_json.constraints import get_body_limit
 from keystead.core.protocols.aws_json.extension import OPERATIONS as MODEL
 from keystead.core.protocols.aws_json.model import (
-    DEFAULT_KEY_OPERATIONS,
     KEYSTEAD_TARGET_PREFIX,
     KMS_TARGET_PREFIX,
+    OPERATIONS_WITH_DEFAULT_KEY,
     Shape,
 )
 from keystead.core.protocols.proof import SharedClaims
@@ -135,7 +140,7 @@ class Operation:
 
     def __post_init__(self) -> None:
         """Precompute the flags that every request reads."""
-        object.__setattr__(self, "takes_default_key", self.name in DEFAULT_KEY_OPERATIONS)
+        object.__setattr__(self, "takes_default_key", self.name in OPERATIONS_WITH_DEFAULT_KEY)
         has_extra_stages = self.mutates or self.is_permit or self.rename_principals is not None
         object.__setattr__(self, "has_extra_stages", has_extra_stages)
 
@@ -203,15 +208,17 @@ def perform_operation(
 
     A dry run does all the work and discards the result. Raises the same errors as ``perform_without_usage_tracking``.
     """
-    result = perform_without_recording(operation, context, request, keys)
+    result = perform_without_usage_tracking(operation, context, request, keys)
     if getattr(request, "dry_run", None):
         for secret in result.secrets:
             wipe(secret)
         raise build_dry_run_error()
-    return record_last_use(operation.name, context, keys, result) if operation.name in TRACKED_OPERATIONS else result
+    return (
+        record_last_use(operation.name, context, keys, result) if operation.name in USAGE_TRACKED_OPERATIONS else result
+    )
 
 
-def perform_without_recording(
+def perform_without_usage_tracking(
     operation: Operation, context: OperationContext, request: Shape, keys: tuple[VerifiedKeyRecord, ...]
 ) -> OperationResult:
     """Authorize and perform an authenticated request on verified key records, without updating their last-used time.
@@ -247,7 +254,7 @@ def authorize_request(
         return context
     context = _authorize_uncached(operation, context, request, authorization)
     if operation.mutates and operation.states is not None:  # a composite operation may change nothing
-        require_signed_after_alias(context, authorization.lookup, keys)
+        require_signed_after_alias_update(context, authorization.lookup, keys)
     return context
 
 
@@ -268,14 +275,14 @@ def _build_authorization_request(
     )
 
 
-def is_key_hidden(
+def must_hide_key_existence(
     operation: Operation, context: OperationContext, request: Shape, keys: tuple[VerifiedKeyRecord, ...], index: int
 ) -> bool:
     """Whether the key at this index belongs to another account, and the caller must not learn that it exists."""
     metadata = keys[index].metadata
     if metadata.account == context.account:
         return False
-    if not operation.cross_account or has_ended(metadata, context.now):
+    if not operation.cross_account or is_deleted_or_shredded(metadata, context.now):
         return True
     authorization = _build_authorization_request(operation, context, request, keys)
     try:
@@ -383,12 +390,12 @@ def _require_accessible(
         # A key that does not exist is reported by the front end, before the other key is checked. A key that the caller
         # must not know about has to be reported just as early, or the order of errors would reveal that it exists.
         for index, key_lookup in enumerate(lookup.lookups):
-            if is_key_hidden(operation, context, request, keys, index):
+            if must_hide_key_existence(operation, context, request, keys, index):
                 raise operation.build_not_found_error(request, context.claims, index, key_lookup.reference)
     for key_index, key in enumerate(keys):
-        ended = not operation.allows_shredded_keys and has_ended(key.metadata, context.now)
+        ended = not operation.allows_shredded_keys and is_deleted_or_shredded(key.metadata, context.now)
         # Stops a compromised KMIP service from reaching an ordinary key, whatever the policies allow its clients.
-        is_foreign = operation.needs_own_kmip_object and not is_callers_object(key.metadata, context.claims)
+        is_foreign = operation.needs_own_kmip_object and not is_kmip_object_of_caller(key.metadata, context.claims)
         if ended or is_foreign or not (operation.cross_account or key.metadata.account == context.account):
             raise operation.build_not_found_error(
                 request, context.claims, key_index, choose_reference_for_error(lookup.lookups[key_index].reference, key)

@@ -11,7 +11,7 @@ from types import MappingProxyType
 from typing import Final, NamedTuple, TypeVar
 
 from keystead.core.operations.preconditions import require_in_range
-from keystead.core.protocols.aws_json.extension import LIST_KEY_MATERIALS, SEARCH_KEYS
+from keystead.core.protocols.aws_json.extension import LIST_KEY_MATERIALS_OPERATION, SEARCH_KEYS_OPERATION
 from keystead.errors import ServiceError
 from keystead.primitives.digest import sha256
 
@@ -33,8 +33,8 @@ class PageSize(NamedTuple):
 
 PAGE_SIZES: Final[Mapping[str, PageSize]] = MappingProxyType(
     {
-        LIST_KEY_MATERIALS: PageSize(100, 1000),
-        SEARCH_KEYS: PageSize(50, 100),
+        LIST_KEY_MATERIALS_OPERATION: PageSize(100, 1000),
+        SEARCH_KEYS_OPERATION: PageSize(50, 100),
         "DescribeCustomKeyStores": PageSize(100, 1000),
         "ListAliases": PageSize(50, 100),
         "ListGrants": PageSize(50, 100),

@@ -16,6 +16,6 @@ def describe_placement(
             domain_version=domain.version,
             module_attributes=list(domain.placement.required_of_modules),
             operator_attributes=list(domain.placement.required_of_operators),
-            is_in_hsms=all(member.device_key for member in domain.members),
+            is_in_hsms=all(member.hsm_rsa_modulus for member in domain.members),
         )
     )

@@ -11,7 +11,7 @@ from keystead.errors import ServiceError
 
 MAX_ENCRYPTION_CONTEXT_BYTES: Final = 8192
 _OAEP_DIGEST_BYTES: Final = {"RSAES_OAEP_SHA_1": 20, "RSAES_OAEP_SHA_256": 32}
-EMPTY_CONTEXT: Final[Mapping[str, str]] = MappingProxyType({})
+NO_ENCRYPTION_CONTEXT: Final[Mapping[str, str]] = MappingProxyType({})
 
 
 def require_usage(
@@ -41,7 +41,7 @@ def require_usage(
 def validate_encryption_context(context: Mapping[str, str] | None) -> Mapping[str, str]:
     """Return the encryption context, empty if there is none; ValidationException if it is too long."""
     if not context:
-        return EMPTY_CONTEXT
+        return NO_ENCRYPTION_CONTEXT
     if is_encryption_context_too_long(context):
         raise ServiceError(
             "ValidationException", f"The encryption context is longer than {MAX_ENCRYPTION_CONTEXT_BYTES} bytes."
@@ -94,7 +94,7 @@ def require_no_key_store(metadata: KeyMetadata) -> None:
         raise _build_wrong_origin_error(metadata)
 
 
-def require_automatic_rotation(metadata: KeyMetadata) -> None:
+def require_auto_rotation_supported(metadata: KeyMetadata) -> None:
     """Raise UnsupportedOperationException unless the key is symmetric and a module generated its material."""
     require_rotatable(metadata)
     if metadata.origin == EXTERNAL_ORIGIN:

@@ -10,7 +10,7 @@ from typing import Final
 from keystead.core.keys.attachments import decode_aliases, decode_tags
 from keystead.core.keys.description import describe_key_metadata, to_api_timestamp
 from keystead.core.keys.record import ALIASES_ATTACHMENT, TAGS_ATTACHMENT, VerifiedKeyRecord
-from keystead.core.keys.states import has_ended
+from keystead.core.keys.states import is_deleted_or_shredded
 from keystead.core.operations.context import OperationContext, OperationResult
 from keystead.core.operations.key_stores import is_key_store_connected
 from keystead.core.operations.lookup import SearchPage
@@ -27,8 +27,8 @@ _KEYS_SCANNED_PER_FILTERED_PAGE: Final = 1_000
 
 def plan_search_lookup(request: extension.SearchKeysRequest, account: AccountId, region: Region) -> SearchPage:
     """Return the lookup for keys that may match, starting at the marker."""
-    limit = get_page_size(extension.SEARCH_KEYS, request.limit)
-    after = decode_marker(extension.SEARCH_KEYS, request.marker)
+    limit = get_page_size(extension.SEARCH_KEYS_OPERATION, request.limit)
+    after = decode_marker(extension.SEARCH_KEYS_OPERATION, request.marker)
     if after and not is_key_id(after):
         raise ServiceError("InvalidMarkerException")
     words = _parse_words(request)
@@ -43,19 +43,19 @@ def search_keys(
     context: OperationContext, request: extension.SearchKeysRequest, keys: tuple[VerifiedKeyRecord, ...]
 ) -> OperationResult:
     """Return the keys that match. Omits deleted and shredded keys."""
-    limit = get_page_size(extension.SEARCH_KEYS, request.limit)
+    limit = get_page_size(extension.SEARCH_KEYS_OPERATION, request.limit)
     words = _parse_words(request)
     found = [
         described
         for key in keys
-        if not has_ended(key.metadata, context.now)
+        if not is_deleted_or_shredded(key.metadata, context.now)
         and _matches_all_words(words, described := _build_found_key(context, key), request)
         and request.key_state in {None, described.key_metadata.key_state}
     ]
     page_items = found[:limit]
     # More keys may follow the last record; `context.names` then holds the last id that the front end scanned.
     positions = [page_items[-1].key_metadata.key_id] if len(found) > limit else list(context.names)
-    marker = encode_marker(extension.SEARCH_KEYS, positions[0]) if positions else None
+    marker = encode_marker(extension.SEARCH_KEYS_OPERATION, positions[0]) if positions else None
     return OperationResult(
         extension.SearchKeysResponse(keys=page_items, next_marker=marker, truncated=marker is not None)
     )

@@ -6,12 +6,12 @@ the key stays protected even if the authentication service is compromised (``spe
 
 from collections.abc import Iterable
 
-from keystead.core.keys.metadata import MAX_SIGNERS
+from keystead.core.keys.metadata import MAX_SIGNERS_PER_KEY
 from keystead.core.keys.record import VerifiedKeyRecord
 from keystead.core.operations.context import OperationContext, ValidatedPolicy
 from keystead.core.operations.lookup import Lookup, RequiredKeysLookup
 from keystead.core.operations.references import AliasReference, parse_key_reference, require_alias
-from keystead.core.policy.decision import THIS_RESOURCE_MESSAGE_SUFFIX
+from keystead.core.policy.decision import UNNAMED_RESOURCE_DENIAL_SUFFIX
 from keystead.core.policy.malformed import build_malformed_policy_error
 from keystead.errors import ServiceError
 
@@ -27,14 +27,16 @@ def require_signature(context: OperationContext, keys: Iterable[VerifiedKeyRecor
             raise ServiceError(
                 "AccessDeniedException",
                 f"User: {context.claims.principal} is not authorized to perform: {context.claims.action}"
-                f"{f' on resource: {key.metadata.arn}' if is_own else THIS_RESOURCE_MESSAGE_SUFFIX} "
+                f"{f' on resource: {key.metadata.arn}' if is_own else UNNAMED_RESOURCE_DENIAL_SUFFIX} "
                 "because the key requires one "
                 "of its "
                 "signers to sign the request with AWS Signature Version 4A",
             )
 
 
-def require_signed_after_alias(context: OperationContext, lookup: Lookup, keys: Iterable[VerifiedKeyRecord]) -> None:
+def require_signed_after_alias_update(
+    context: OperationContext, lookup: Lookup, keys: Iterable[VerifiedKeyRecord]
+) -> None:
     """Raise ThrottlingException if a signed change request uses an alias that was updated after it was signed.
 
     This applies only to keys with signers. Replay protection is stored per key, so only the alias's previous key
@@ -85,8 +87,10 @@ def validate_new_key_signers(
     is not set: a mistyped digest would otherwise create a key that nobody can use.
     """
     signers, signed = policy.signers, context.claims.signed
-    if len(signers) > MAX_SIGNERS:
-        raise build_malformed_policy_error(f"The policy names more than {MAX_SIGNERS} values of keystead:SignedWith.")
+    if len(signers) > MAX_SIGNERS_PER_KEY:
+        raise build_malformed_policy_error(
+            f"The policy names more than {MAX_SIGNERS_PER_KEY} values of keystead:SignedWith."
+        )
     if signers and not bypass and (signed is None or signed.signer not in signers):
         raise build_malformed_policy_error(
             "The new key policy will not allow you to update the key policy in the future: "

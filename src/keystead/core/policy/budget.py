@@ -71,7 +71,7 @@ class EvaluationThrottle:
             ServiceError: ThrottlingException if the account is over its rate and the work needs more than
                 ``MAX_UNTHROTTLED_EVALUATION_STEPS``. Exceptions of ``work`` propagate.
         """
-        debt_ms = self._get_debt_ms(account, now)
+        debt_ms = self._get_backlog_ms(account, now)
         budget = Budget(MAX_UNTHROTTLED_EVALUATION_STEPS) if debt_ms > MAX_BURST_MS else Budget()
         try:
             return work(budget)
@@ -80,11 +80,11 @@ class EvaluationThrottle:
                 self._debt_until = {
                     account: debt_until
                     for account, debt_until in self._debt_until.items()
-                    if self._get_debt_ms(account, now)
+                    if self._get_backlog_ms(account, now)
                 }
                 self._debt_until[account] = now + debt_ms + budget.spent // EVALUATION_STEPS_PER_MS
 
-    def _get_debt_ms(self, account: str, now: int) -> int:
+    def _get_backlog_ms(self, account: str, now: int) -> int:
         debt_ms = self._debt_until.get(account, now) - now
         # A backlog above the maximum can only mean that the clock was set back, so it is ignored.
         return debt_ms if 0 < debt_ms <= _MAX_EVALUATION_BACKLOG_MS else 0

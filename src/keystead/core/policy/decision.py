@@ -10,7 +10,7 @@ from keystead.errors import ServiceError
 
 DESCRIBE_DOMAIN_ACTION: Final = "keystead:DescribeDomain"
 """An account has this permission only if the operators grant it explicitly (ADR 0066)."""
-THIS_RESOURCE_MESSAGE_SUFFIX: Final = " on this resource"
+UNNAMED_RESOURCE_DENIAL_SUFFIX: Final = " on this resource"
 CIPHERTEXT_RESOURCE_MESSAGE_SUFFIX: Final = " on the resource associated with this ciphertext"
 """Stands in an error message in place of the ARN of a key that must not be revealed."""
 _UNKNOWN_RESOURCE_REASON: Final = (
@@ -100,7 +100,7 @@ class AccessDenied(ServiceError):
             else format_denial_reason(decision, request)
         )
         resource_text = (
-            THIS_RESOURCE_MESSAGE_SUFFIX if self._reason is _UNKNOWN_RESOURCE_REASON else _format_resource(request)
+            UNNAMED_RESOURCE_DENIAL_SUFFIX if self._reason is _UNKNOWN_RESOURCE_REASON else _format_resource(request)
         )
         super().__init__(
             "AccessDeniedException",
@@ -129,7 +129,7 @@ class AccessDenied(ServiceError):
 
 
 def build_unknown_resource_error(
-    principal: str, action: str, resource_text: str = THIS_RESOURCE_MESSAGE_SUFFIX
+    principal: str, action: str, resource_text: str = UNNAMED_RESOURCE_DENIAL_SUFFIX
 ) -> ServiceError:
     """Return the error for a missing key of another account, which looks like a denial by a key policy."""
     return ServiceError(

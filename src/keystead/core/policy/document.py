@@ -16,8 +16,8 @@ import msgspec
 from keystead.core.policy.budget import Budget
 from keystead.core.policy.conditions import Condition, parse_conditions
 from keystead.core.policy.malformed import (
-    AmbiguousObject,
     JsonNumberText,
+    JsonObjectWithDuplicateKey,
     build_invalid_value_error,
     build_malformed_policy_error,
     name_statement_in_errors,
@@ -34,7 +34,7 @@ _WILDCARD_AND_VARIABLE_CHARACTERS: Final = "*?$\\"
 _PARSE_STEPS_PER_ITEM: Final = 12
 """Cost of each value and of each expensive character in a policy."""
 POLICY_VERSIONS: Final = ("2008-10-17", "2012-10-17")
-INVALID_JSON: Final = "The policy is not valid JSON"
+INVALID_JSON_MESSAGE: Final = "The policy is not valid JSON"
 _FORBIDDEN_CHARACTER: Final = re.compile(r"[^\t\n\r\u0020-\u00ff]")
 _ASSUME_ROLE_ACTION_PREFIX: Final = "sts:"
 _ACTION_PATTERN: Final = re.compile(r"\*|(?:[A-Za-z0-9-]{1,64}|\*):[A-Za-z0-9*?]{1,128}")
@@ -165,20 +165,22 @@ def _decode_json(text: str) -> object:
         value: object = _decoder.decode(text)
         json.dumps(value, ensure_ascii=False, default=lambda _: None).encode()
     except json.JSONDecodeError as error:
-        raise build_malformed_policy_error(f"{INVALID_JSON} at line {error.lineno}, column {error.colno}.") from None
+        raise build_malformed_policy_error(
+            f"{INVALID_JSON_MESSAGE} at line {error.lineno}, column {error.colno}."
+        ) from None
     except UnicodeError:
-        raise build_malformed_policy_error(f"{INVALID_JSON}: it has an unpaired Unicode surrogate.") from None
+        raise build_malformed_policy_error(f"{INVALID_JSON_MESSAGE}: it has an unpaired Unicode surrogate.") from None
     except RecursionError:
-        raise build_malformed_policy_error(f"{INVALID_JSON}: it is nested too deeply.") from None
+        raise build_malformed_policy_error(f"{INVALID_JSON_MESSAGE}: it is nested too deeply.") from None
     return value
 
 
-def _build_object(pairs: list[tuple[str, object]]) -> dict[str, object] | AmbiguousObject:
+def _build_object(pairs: list[tuple[str, object]]) -> dict[str, object] | JsonObjectWithDuplicateKey:
     members = dict(pairs)
     # JSON parsers disagree on which duplicate wins, so a reviewer and the module could see different policies.
     # Such an object is rejected when the grammar reaches it, so that the error can name the statement.
     if len(members) != len(pairs):
-        return AmbiguousObject(Counter(name for name, _ in pairs).most_common(1)[0][0])
+        return JsonObjectWithDuplicateKey(Counter(name for name, _ in pairs).most_common(1)[0][0])
     return members
 
 

@@ -50,9 +50,9 @@ _BUCKET_POLICY_ACTIONS: Final = frozenset({"s3:GetBucketPolicy", "s3:PutBucketPo
 
 _NOT, _ACCOUNT, _, _DIRECT = PrincipalMatch  # faster than reading enum members
 _IDENTITY_POLICY_KIND: Final = PolicyKind.IDENTITY
-_MANDATORY_LIMITING_POLICY_KINDS: Final = (PolicyKind.ACCOUNT,)
+_ALWAYS_ENFORCED_POLICY_KINDS: Final = (PolicyKind.ACCOUNT,)
 """Kinds of limiting policy that apply even if the key policy or a grant names the principal directly."""
-_LIMITING_POLICY_KINDS: Final = (*_MANDATORY_LIMITING_POLICY_KINDS, PolicyKind.BOUNDARY, PolicyKind.SESSION)
+_PERMISSION_LIMITING_POLICY_KINDS: Final = (*_ALWAYS_ENFORCED_POLICY_KINDS, PolicyKind.BOUNDARY, PolicyKind.SESSION)
 _ROOT_USER_ACCESS: Final = decision.RootUserAccess()
 
 
@@ -84,12 +84,14 @@ def evaluate(
     # Fail closed: identity policies alone must never grant access to a key whose policy was left out.
     if _is_key_arn(request.resource):
         return decision.ImplicitDeny(PolicyKind.KEY)
-    if request.action == decision.DESCRIBE_DOMAIN_ACTION and not _is_granted_to_account(request, identity, budget):
+    if request.action == decision.DESCRIBE_DOMAIN_ACTION and not _is_explicitly_allowed_by_scp(
+        request, identity, budget
+    ):
         return decision.ImplicitDeny(PolicyKind.ACCOUNT)
     return _evaluate_identity_policies(request, identity, (), budget)
 
 
-def evaluate_retirement(
+def evaluate_grant_retirement(
     request: EvaluationRequest, caller_match: PrincipalMatch, identity: AttachedPolicies, budget: Budget
 ) -> decision.PolicyDecision:
     """Decide whether the caller may retire a grant, given how the grant names the caller.
@@ -103,10 +105,10 @@ def evaluate_retirement(
         return decision.ImplicitDeny(PolicyKind.KEY)
     if caller_match is _ACCOUNT:
         return _evaluate_identity_policies(request, identity, (), budget)
-    return _apply_limiting_policies(_MANDATORY_LIMITING_POLICY_KINDS, request, identity, (), budget)
+    return _apply_limiting_policies(_ALWAYS_ENFORCED_POLICY_KINDS, request, identity, (), budget)
 
 
-def evaluate_bucket(
+def evaluate_bucket_request(
     request: EvaluationRequest, bucket_policy: CompiledPolicy | None, identity: AttachedPolicies, budget: Budget
 ) -> decision.PolicyDecision:
     """Evaluate a request to the storage service, and return the decision.
@@ -133,7 +135,7 @@ def evaluate_bucket(
     if reason is None or caller_match is _ACCOUNT:
         return _evaluate_identity_policies(request, identity, (), budget)
     return _apply_limiting_policies(
-        _MANDATORY_LIMITING_POLICY_KINDS if caller_match is _DIRECT else _LIMITING_POLICY_KINDS,
+        _ALWAYS_ENFORCED_POLICY_KINDS if caller_match is _DIRECT else _PERMISSION_LIMITING_POLICY_KINDS,
         request,
         identity,
         (reason,),
@@ -146,7 +148,7 @@ def _is_key_arn(resource: str) -> bool:
     return kind == "key" and not name.endswith("*")  # a wildcard for a key that does not exist yet
 
 
-def _is_granted_to_account(request: EvaluationRequest, identity: AttachedPolicies, budget: Budget) -> bool:
+def _is_explicitly_allowed_by_scp(request: EvaluationRequest, identity: AttachedPolicies, budget: Budget) -> bool:
     """Whether a service control policy allows the action by its exact name.
 
     Wildcards do not count, because nearly every service control policy starts by allowing ``*``.
@@ -188,14 +190,14 @@ def _evaluate_key_access(
     if caller_match is _ACCOUNT or request.principal.account != request.resource_account:
         return _evaluate_identity_policies(request, identity, (reason,), budget)
     result = _apply_limiting_policies(
-        _MANDATORY_LIMITING_POLICY_KINDS if caller_match is _DIRECT else _LIMITING_POLICY_KINDS,
+        _ALWAYS_ENFORCED_POLICY_KINDS if caller_match is _DIRECT else _PERMISSION_LIMITING_POLICY_KINDS,
         request,
         identity,
         (reason,),
         budget,
     )
     if isinstance(result, decision.ImplicitDeny) and _is_storage_key_use(request):
-        return _apply_limiting_policies(_MANDATORY_LIMITING_POLICY_KINDS, request, identity, (reason,), budget)
+        return _apply_limiting_policies(_ALWAYS_ENFORCED_POLICY_KINDS, request, identity, (reason,), budget)
     return result
 
 
@@ -239,7 +241,9 @@ def _evaluate_identity_policies(
     )
     if identity_reason is None:
         return decision.ImplicitDeny(_IDENTITY_POLICY_KIND)
-    return _apply_limiting_policies(_LIMITING_POLICY_KINDS, request, identity, (*reasons, identity_reason), budget)
+    return _apply_limiting_policies(
+        _PERMISSION_LIMITING_POLICY_KINDS, request, identity, (*reasons, identity_reason), budget
+    )
 
 
 def _find_allowing_statement(

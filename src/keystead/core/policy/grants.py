@@ -90,7 +90,7 @@ def permits_operation(
         return False
     if operation == "CreateGrant":
         # Stops a grantee from escalating privileges by creating a broader grant.
-        return new_grant is not None and is_within_grant(new_grant, grant)
+        return new_grant is not None and is_subset_of_grant(new_grant, grant)
     return (
         grant.constraint is None
         or operation in _OPERATIONS_IGNORING_CONSTRAINTS
@@ -98,12 +98,12 @@ def permits_operation(
     )
 
 
-def depends_on_request(grant: Grant, action: str) -> bool:
+def depends_on_request_parameters(grant: Grant, action: str) -> bool:
     """Whether the result of ``permits_operation`` depends on the encryption context or the new grant."""
     return grant.constraint is not None or action == "kms:CreateGrant"
 
 
-def is_within_grant(new_grant: NewGrant, grant: Grant) -> bool:
+def is_subset_of_grant(new_grant: NewGrant, grant: Grant) -> bool:
     """Whether the new grant allows nothing that the existing one does not."""
     return new_grant.operations <= grant.operations and _is_constraint_at_least_as_strict(
         new_grant.constraint, grant.constraint

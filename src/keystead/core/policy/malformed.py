@@ -22,7 +22,7 @@ class JsonNumberText(str):
     __slots__ = ()
 
 
-class AmbiguousObject(msgspec.Struct, frozen=True):
+class JsonObjectWithDuplicateKey(msgspec.Struct, frozen=True):
     """Stands for a JSON object with a duplicate member. No rule of the grammar accepts a value of this type."""
 
     duplicate_name: str
@@ -35,7 +35,7 @@ def build_malformed_policy_error(problem: str) -> ServiceError:
 
 def build_invalid_value_error(requirement: str, value: object) -> ServiceError:
     """Return the error for a value that violates a requirement, such as ``Sid must be a string``."""
-    if isinstance(value, AmbiguousObject):
+    if isinstance(value, JsonObjectWithDuplicateKey):
         return build_malformed_policy_error(f"A JSON object has the member {quote_value(value.duplicate_name)} twice.")
     return build_malformed_policy_error(f"{requirement}, not {quote_value(value)}.")
 
@@ -44,7 +44,7 @@ def quote_value(value: object) -> str:
     """Return a value of a policy for an error message: scalars as JSON in ASCII, with long strings truncated."""
     if isinstance(value, list):
         return "a list" if value else "an empty list"
-    if isinstance(value, dict | AmbiguousObject):
+    if isinstance(value, dict | JsonObjectWithDuplicateKey):
         return "an object" if value else "an empty object"
     text = value if isinstance(value, JsonNumberText) else json.dumps(value)
     return text if len(text) <= _MAX_QUOTED_CHARACTERS else f"{text[:_MAX_QUOTED_CHARACTERS]}..."

@@ -28,7 +28,7 @@ _NO_PRINCIPALS: Final[frozenset[str]] = frozenset()
 _PrincipalElement: TypeAlias = str | dict[str, str | list[str]] | None
 
 
-def rename_in_policy(policy: str, rename: PrincipalRenamer) -> str:
+def rename_principals_in_policy(policy: str, rename: PrincipalRenamer) -> str:
     """Return the text of a valid key policy with its principals renamed and everything else unchanged.
 
     A unique id that is written with a JSON escape is not renamed. ``replace_arns_by_ids`` writes ids that way if
@@ -60,7 +60,7 @@ def replace_arns_by_ids(policy: str, kind: PolicyKind, existing: Mapping[str, st
         marked = _rewrite_principals(
             policy, lambda literal, name: f'{_ESCAPED_UNIQUE_ID_PREFIX}{name[1:]}"' if name in foreign_ids else literal
         )
-    stored = rename_in_policy(marked, lambda name: existing.get(name, name))
+    stored = rename_principals_in_policy(marked, lambda name: existing.get(name, name))
     if marked != policy:
         parse_policy(stored, kind)  # a stored policy that does not parse would lock everybody out
     return stored

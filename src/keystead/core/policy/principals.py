@@ -8,7 +8,7 @@ from typing import Final
 import msgspec
 
 from keystead.core.policy.malformed import (
-    AmbiguousObject,
+    JsonObjectWithDuplicateKey,
     build_invalid_value_error,
     build_malformed_policy_error,
     quote_value,
@@ -34,7 +34,7 @@ _UNIQUE_ID_PATTERN: Final = re.compile(
     rf"(?:AIDA|AROA)[A-Z0-9]{{12,124}}|AROA[A-Z0-9]{{12,124}}:{_NAME_REGEX}", re.ASCII
 )
 _AWS_PRINCIPAL_PATTERNS: Final = (_USER_ARN_PATTERN, _ROLE_ARN_PATTERN, _SESSION_ARN_PATTERN, _UNIQUE_ID_PATTERN)
-_EXPECTED_BY_KIND: Final = {
+_EXPECTED_FORMAT_BY_PRINCIPAL_TYPE: Final = {
     "AWS": "an account ID, or the ARN of a root user, user, role or session without wildcards",
     "Federated": "the ARN or domain name of an identity provider",
     "Service": "the domain name of a service",
@@ -163,7 +163,7 @@ def parse_principals(element: object) -> PrincipalSet:
     """
     if element == "*":
         return _build_principal_set("*")
-    if isinstance(element, AmbiguousObject):
+    if isinstance(element, JsonObjectWithDuplicateKey):
         raise build_invalid_value_error("Principal must be a JSON object", element)
     if not isinstance(element, dict) or not element:
         raise build_invalid_principals_error(element, 'is neither "*" nor an object such as {"AWS": ARN}')
@@ -199,7 +199,7 @@ def _build_principal_set(*names: str) -> PrincipalSet:
 
 
 def _normalize_principal(kind: str, text: object) -> str:
-    if kind not in _EXPECTED_BY_KIND:
+    if kind not in _EXPECTED_FORMAT_BY_PRINCIPAL_TYPE:
         raise build_invalid_principals_error(kind, "is not AWS, Federated or Service")
     if type(text) is not str:
         raise build_invalid_principals_error(text, "is not a string")
@@ -214,4 +214,4 @@ def _normalize_principal(kind: str, text: object) -> str:
             return f"Federated {text}"
         case "Service" if _SERVICE_PATTERN.fullmatch(text):
             return f"Service {text}"
-    raise build_invalid_principals_error(text, f"is not {_EXPECTED_BY_KIND[kind]}")
+    raise build_invalid_principals_error(text, f"is not {_EXPECTED_FORMAT_BY_PRINCIPAL_TYPE[kind]}")

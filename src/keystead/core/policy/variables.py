@@ -24,7 +24,7 @@ _VARIABLE_TOKENIZER_PATTERN: Final = re.compile(
     r"|(?P<wild>[*?])"
     r"|(?P<literal>[^$*?]+|\$(?!\{))"
 )
-_NAMED_VALUE_KEY_PREFIXES: Final = (
+_TAG_AND_CONTEXT_KEY_PREFIXES: Final = (
     "kms:encryptioncontext:",
     "aws:requesttag/",
     "aws:resourcetag/",
@@ -33,7 +33,7 @@ _NAMED_VALUE_KEY_PREFIXES: Final = (
 """Prefixes of condition keys that end in a case-sensitive name, such as a tag key."""
 _VALUE_COMBINATION_COST_STEPS: Final = 8
 """Cost of evaluating one combination of values, charged once and again for each condition key."""
-_PLAIN_TOKENIZER_PATTERN: Final = re.compile(r"(?P<wild>[*?])|(?P<literal>[^*?]+)")
+_WILDCARD_TOKENIZER_PATTERN: Final = re.compile(r"(?P<wild>[*?])|(?P<literal>[^*?]+)")
 
 
 class Variable(msgspec.Struct, frozen=True, gc=False):
@@ -62,7 +62,7 @@ def parse_template(text: str, *, variables: bool, wildcards: bool) -> Template:
     Raises:
         ServiceError: MalformedPolicyDocumentException for an invalid variable.
     """
-    grammar = _VARIABLE_TOKENIZER_PATTERN if variables else _PLAIN_TOKENIZER_PATTERN
+    grammar = _VARIABLE_TOKENIZER_PATTERN if variables else _WILDCARD_TOKENIZER_PATTERN
     parts: list[PatternPart | Variable] = []
     position = 0
     while position < len(text):
@@ -144,7 +144,7 @@ def build_variable_guard(
     variables = dict.fromkeys(variable.key for variable in used_variables)
     keys = tuple(variables if key is None else {key: None} | variables)
     single_valued_keys = tuple(
-        name for name in keys if name.startswith(_NAMED_VALUE_KEY_PREFIXES) or (name in variables and name != key)
+        name for name in keys if name.startswith(_TAG_AND_CONTEXT_KEY_PREFIXES) or (name in variables and name != key)
     )
 
     def add_safeguards(holds: ConditionTest) -> ConditionTest:

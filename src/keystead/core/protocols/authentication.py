@@ -16,16 +16,16 @@ from keystead.core.encoding import Bytes32, Bytes64, OperatorIdField, StrictCode
 from keystead.core.objects.data_keys import StoredDataKey
 from keystead.core.ports import Buffer
 from keystead.core.protocols.aws_query.decoding import MAX_BODY_BYTES
-from keystead.core.protocols.proof import MAX_NAMED_PRINCIPALS, PrincipalName, get_proof_id
+from keystead.core.protocols.proof import MAX_PRINCIPALS_PER_POLICY, PrincipalName, get_proof_id
 from keystead.core.protocols.sigv4.canonical import SignedRequest
 from keystead.core.protocols.sigv4.s3 import SignedChunks
 from keystead.identifiers import AccountId, Region
 from keystead.primitives.digest import sha256
 
 CHALLENGE_BYTES: Final = 32
-MAX_DELETED_OBJECTS: Final = 1_000
+MAX_OBJECTS_PER_DELETE_REQUEST: Final = 1_000
 """Limit for one DeleteObjects request, as in Amazon S3."""
-MAX_RESEALED_RECORDS: Final = 64
+MAX_BUCKET_RECORDS_PER_RESEAL_REQUEST: Final = 64
 """Limit for the bucket records in one ``ResealBucketRecordsRequest``."""
 _encoder: Final = msgspec.msgpack.Encoder()
 
@@ -54,7 +54,7 @@ class AuthenticationRequest(SignedRequest, frozen=True, array_like=True, gc=Fals
     """Set if this request is to be authenticated for the modules of the other region in a multi-Region operation;
     otherwise empty.
     """
-    named_principals: Annotated[tuple[PrincipalName, ...], msgspec.Meta(max_length=MAX_NAMED_PRINCIPALS)] = ()
+    named_principals: Annotated[tuple[PrincipalName, ...], msgspec.Meta(max_length=MAX_PRINCIPALS_PER_POLICY)] = ()
     """The principals in the request's policy or grant, or in its response. The authentication service reports which of
     them exist.
     """
@@ -105,7 +105,7 @@ class StorageRequest(msgspec.Struct, frozen=True, array_like=True, gc=False, kw_
     """The sealed record of the source bucket of a copy."""
     data_keys: Annotated[tuple[StoredDataKey, ...], msgspec.Meta(max_length=2)] = ()
     """The data keys that the request needs: first the copy source's, then the target object's."""
-    deleted: Annotated[tuple[tuple[str, str], ...], msgspec.Meta(max_length=MAX_DELETED_OBJECTS)] = ()
+    deleted: Annotated[tuple[tuple[str, str], ...], msgspec.Meta(max_length=MAX_OBJECTS_PER_DELETE_REQUEST)] = ()
     """The objects that DeleteObjects names, each with its version id or an empty string."""
     body: bytes = b""
     """The request body, if the request changes the bucket record."""
@@ -203,7 +203,7 @@ class VerdictBatch(msgspec.Struct, frozen=True, array_like=True, tag=4):
     verdicts: tuple[AuthenticatedVerdict | AllowVerdict | DenialVerdict, ...]
 
 
-class SealingKeyRequest(msgspec.Struct, frozen=True, array_like=True, tag=5):
+class IdentityStoreKeyRequest(msgspec.Struct, frozen=True, array_like=True, tag=5):
     """A request from another authentication service for the key that encrypts the identity store.
 
     The signature covers the challenge and the recipient key, so an attacker who relays the challenge gets no key.
@@ -215,7 +215,7 @@ class SealingKeyRequest(msgspec.Struct, frozen=True, array_like=True, tag=5):
     signature: Bytes64
 
 
-class SealingKeyResponse(msgspec.Struct, frozen=True, array_like=True, tag=6):
+class IdentityStoreKeyResponse(msgspec.Struct, frozen=True, array_like=True, tag=6):
     """The identity store's encryption key, encrypted to the request's recipient key."""
 
     sealed: bytes
@@ -240,7 +240,7 @@ class IdentityStoreUpdateRequest(msgspec.Struct, frozen=True, array_like=True, t
         return b"".join((challenge, self.nonce, self.recipient, self.generation.to_bytes(8, "big"), self.key_id))
 
 
-class IdentityStoreForkRequest(IdentityStoreUpdateRequest, frozen=True, array_like=True, tag=16, kw_only=True):
+class DivergedIdentityStoreRequest(IdentityStoreUpdateRequest, frozen=True, array_like=True, tag=16, kw_only=True):
     """A request for the other service's identity store if it differs in any way, not only if it is newer.
 
     Used from format level 4 on. A copy that has diverged can have the same or a lower generation.
@@ -269,16 +269,16 @@ class IdentityStoreResponse(msgspec.Struct, frozen=True, array_like=True, tag=9)
         return b"".join((nonce, sha256(self.sealed_store), self.key))
 
 
-class ResealRecordsRequest(msgspec.Struct, frozen=True, array_like=True, tag=10):
+class ResealBucketRecordsRequest(msgspec.Struct, frozen=True, array_like=True, tag=10):
     """A request from the storage service to re-encrypt bucket records under the newest key."""
 
     generation: Annotated[int, msgspec.Meta(ge=0, lt=2**32)]
     """As far as the storage service knows, all of its records are sealed under this key generation or a later one."""
-    records: Annotated[tuple[tuple[str, bytes], ...], msgspec.Meta(max_length=MAX_RESEALED_RECORDS)]
+    records: Annotated[tuple[tuple[str, bytes], ...], msgspec.Meta(max_length=MAX_BUCKET_RECORDS_PER_RESEAL_REQUEST)]
     """The name of each bucket, and its sealed record."""
 
 
-class ResealRecordsResponse(msgspec.Struct, frozen=True, array_like=True, tag=11):
+class ResealBucketRecordsResponse(msgspec.Struct, frozen=True, array_like=True, tag=11):
     """The resealed bucket records."""
 
     generation: int
@@ -287,7 +287,7 @@ class ResealRecordsResponse(msgspec.Struct, frozen=True, array_like=True, tag=11
     """The replacement for each record in the request; empty if a record needs none."""
 
 
-class RegistrySealingKeysRequest(msgspec.Struct, frozen=True, array_like=True, tag=12):
+class KeyStoreRegistryKeysRequest(msgspec.Struct, frozen=True, array_like=True, tag=12):
     """A request from a key store service for the keys that encrypt its list of custom key stores.
 
     The signature covers the challenge and the recipient key, so an attacker who relays the challenge gets no key.
@@ -300,7 +300,7 @@ class RegistrySealingKeysRequest(msgspec.Struct, frozen=True, array_like=True, t
     signature: Bytes64
 
 
-class RegistrySealingKeysResponse(msgspec.Struct, frozen=True, array_like=True, tag=13):
+class KeyStoreRegistryKeysResponse(msgspec.Struct, frozen=True, array_like=True, tag=13):
     """The keys that encrypt the list of custom key stores, signed so that an attacker cannot substitute its own."""
 
     operator: OperatorIdField
@@ -348,20 +348,20 @@ class ClientCertificatesResponse(msgspec.Struct, frozen=True, array_like=True, t
 ToService = (
     ChallengeResponse
     | AuthenticationBatch
-    | SealingKeyRequest
+    | IdentityStoreKeyRequest
     | StorageBatch
     | KmipBatch
     | IdentityStoreUpdateRequest
-    | IdentityStoreForkRequest
-    | ResealRecordsRequest
-    | RegistrySealingKeysRequest
+    | DivergedIdentityStoreRequest
+    | ResealBucketRecordsRequest
+    | KeyStoreRegistryKeysRequest
     | IdentityRequest
     | ClientCertificatesRequest
 )
 ToFrontEnd = Challenge | VerdictBatch
-ToOtherService = Challenge | SealingKeyResponse | IdentityStoreResponse
-ToStorageService = Challenge | ResealRecordsResponse
-ToKeyStoreService = Challenge | RegistrySealingKeysResponse
+ToOtherService = Challenge | IdentityStoreKeyResponse | IdentityStoreResponse
+ToStorageService = Challenge | ResealBucketRecordsResponse
+ToKeyStoreService = Challenge | KeyStoreRegistryKeysResponse
 ToIdentityService = Challenge | IdentityResponse
 AboutCertificates = Challenge | ClientCertificatesResponse
 
@@ -427,7 +427,7 @@ def decode_message_to_key_store_service(message: Buffer) -> ToKeyStoreService:
     return _key_store_service_codec.decode(message)
 
 
-def decode_message_about_certificates(message: Buffer) -> AboutCertificates:
+def decode_message_to_kmip_service(message: Buffer) -> AboutCertificates:
     """Decode a message sent to a KMIP service that requested the client certificates; raises FormatError."""
     return _certificates_codec.decode(message)
 

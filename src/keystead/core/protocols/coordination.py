@@ -13,13 +13,13 @@ import msgspec
 
 from keystead.core import encoding
 from keystead.core.protocols.module_session.messages import Level
-from keystead.errors import REFUSALS_BY_NUMBER, Refusal
+from keystead.errors import REFUSAL_CLASSES_BY_WIRE_CODE, Refusal
 from keystead.identifiers import OperatorId
 from keystead.primitives.openssh import OperatorKey, OperatorPublicKey, verify_sshsig
 
-ROTATION_NAMESPACE: Final = "keystead.rotation.v1"
+ROTATION_SIGNATURE_NAMESPACE: Final = "keystead.rotation.v1"
 NonNegativeInt = Annotated[int, msgspec.Meta(ge=0, lt=2**53)]
-INSTALLATION_NAMESPACE: Final = "keystead.installation.v1"
+INSTALLATION_SIGNATURE_NAMESPACE: Final = "keystead.installation.v1"
 Version = Annotated[int, msgspec.Meta(ge=0, lt=2**53)]
 
 
@@ -67,7 +67,7 @@ class RotationStatusRequest(msgspec.Struct, frozen=True, array_like=True, tag=5)
     """Request for the status of the last rotation. The response is RotationStatus."""
 
 
-class DomainKeyCounts(msgspec.Struct, frozen=True, array_like=True):
+class DomainKeyUsageCounts(msgspec.Struct, frozen=True, array_like=True):
     """The numbers of operations that all members performed under a domain key."""
 
     domain_key: encoding.Bytes16
@@ -104,7 +104,7 @@ class RotationStatus(msgspec.Struct, frozen=True, array_like=True, tag=5):
     """Conditions that still prevent dropping the old domain keys."""
     trouble: str
     """Why the rotation is stuck; empty if it is not."""
-    counts: tuple[DomainKeyCounts, ...]
+    counts: tuple[DomainKeyUsageCounts, ...]
 
     @property
     def seconds_left(self) -> int | None:
@@ -112,7 +112,7 @@ class RotationStatus(msgspec.Struct, frozen=True, array_like=True, tag=5):
         return None if not self.rate else -(-self.left // self.rate)
 
 
-ROTATION_ORDER_CODEC: Final[encoding.StrictCodec[RotationCommand]] = encoding.StrictCodec(
+ROTATION_COMMAND_CODEC: Final[encoding.StrictCodec[RotationCommand]] = encoding.StrictCodec(
     RotationCommand, "a rotation command"
 )
 
@@ -122,14 +122,14 @@ def sign_rotation_command(
 ) -> RotationCommandRequest:
     """Sign a command that controls the domain key rotation in ``status``, or begins the next one."""
     number, orders = (status.number + 1, 0) if action is RotationAction.BEGIN else (status.number, status.orders)
-    written = ROTATION_ORDER_CODEC.encode(RotationCommand(1, status.domain, number, orders, action, limit))
-    return RotationCommandRequest(written, operator, key.sign(ROTATION_NAMESPACE, written))
+    written = ROTATION_COMMAND_CODEC.encode(RotationCommand(1, status.domain, number, orders, action, limit))
+    return RotationCommandRequest(written, operator, key.sign(ROTATION_SIGNATURE_NAMESPACE, written))
 
 
 def verify_rotation_command(request: RotationCommandRequest, public: OperatorPublicKey) -> RotationCommand:
     """Verify and decode a signed rotation command; raises SignatureError, FormatError."""
-    verify_sshsig(public, ROTATION_NAMESPACE, request.order, request.signature)
-    return ROTATION_ORDER_CODEC.decode(request.order)
+    verify_sshsig(public, ROTATION_SIGNATURE_NAMESPACE, request.order, request.signature)
+    return ROTATION_COMMAND_CODEC.decode(request.order)
 
 
 class InstallTokenRequest(msgspec.Struct, frozen=True, array_like=True, tag=1):
@@ -199,7 +199,7 @@ class ErrorResponse(msgspec.Struct, frozen=True, array_like=True, tag=3):
 
     def to_exception(self) -> Refusal:
         """Return the error that the coordinator reported, as an exception."""
-        return REFUSALS_BY_NUMBER.get(self.number, Refusal)(self.detail)
+        return REFUSAL_CLASSES_BY_WIRE_CODE.get(self.number, Refusal)(self.detail)
 
 
 class ModuleStatus(msgspec.Struct, frozen=True, array_like=True):
@@ -287,11 +287,11 @@ RESPONSE_CODEC: Final[encoding.StrictCodec[Response]] = encoding.StrictCodec(
 )
 
 
-def sign_submission(token: bytes, submitter: OperatorId, key: OperatorKey) -> InstallTokenRequest:
+def sign_install_token_request(token: bytes, submitter: OperatorId, key: OperatorKey) -> InstallTokenRequest:
     """Return an operator's signed request that the coordinator install this domain token."""
-    return InstallTokenRequest(token, submitter, key.sign(INSTALLATION_NAMESPACE, token))
+    return InstallTokenRequest(token, submitter, key.sign(INSTALLATION_SIGNATURE_NAMESPACE, token))
 
 
-def verify_submission(install: InstallTokenRequest, public: OperatorPublicKey) -> None:
+def verify_install_token_request(install: InstallTokenRequest, public: OperatorPublicKey) -> None:
     """Verify the operator's signature on a request to install a domain token; raises SignatureError."""
-    verify_sshsig(public, INSTALLATION_NAMESPACE, install.token, install.signature)
+    verify_sshsig(public, INSTALLATION_SIGNATURE_NAMESPACE, install.token, install.signature)

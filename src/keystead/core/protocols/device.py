@@ -10,7 +10,7 @@ import msgspec
 
 from keystead.core.domain.state import DEVICE_KEY_BYTES
 from keystead.core.encoding import Bytes16, Bytes64, StrictCodec
-from keystead.errors import REFUSALS_BY_NUMBER, Refusal
+from keystead.errors import REFUSAL_CLASSES_BY_WIRE_CODE, Refusal
 
 Generation = Annotated[int, msgspec.Meta(ge=1, lt=2**53)]
 KeyHandle = Annotated[int, msgspec.Meta(ge=0, lt=2**53)]
@@ -140,7 +140,7 @@ class ErrorResponse(msgspec.Struct, frozen=True, array_like=True, tag=5):
 
     def to_exception(self) -> Refusal:
         """Return the error that the device service reported, as an exception."""
-        return REFUSALS_BY_NUMBER.get(self.number, Refusal)(self.detail)
+        return REFUSAL_CLASSES_BY_WIRE_CODE.get(self.number, Refusal)(self.detail)
 
 
 Request: TypeAlias = (

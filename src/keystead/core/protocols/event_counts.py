@@ -14,14 +14,14 @@ from keystead.primitives.labels import Label
 
 MIN_FORMAT_LEVEL: Final = 4
 """Event readers of earlier versions neither count events nor find the failed ones."""
-SLOT_MS: Final = 900_000
+TIME_SLOT_DURATION_MS: Final = 900_000
 """Events are counted by quarter of an hour, so that a period can start at a full hour in every time zone."""
-MAX_PERIODS: Final = 1_000
-MAX_RANKED_NAMES: Final = 1_000
+MAX_PERIODS_PER_QUERY: Final = 1_000
+MAX_RANKING_ENTRIES: Final = 1_000
 """The number of callers, keys and operations that an event reader returns for each module."""
 
 EventCount = Annotated[int, Meta(ge=0, le=2**48)]
-Ranking = Annotated[tuple[tuple[str, EventCount], ...], Meta(max_length=MAX_RANKED_NAMES)]
+Ranking = Annotated[tuple[tuple[str, EventCount], ...], Meta(max_length=MAX_RANKING_ENTRIES)]
 """Names with their numbers of events, most frequent first."""
 
 
@@ -32,7 +32,7 @@ class CountQuery(msgspec.Struct, frozen=True, array_like=True, gc=False):
     first_slot: Annotated[int, Meta(ge=0)]
     """The start of the first period, in slots since the Unix epoch."""
     slots_per_period: Annotated[int, Meta(ge=1)]
-    periods: Annotated[int, Meta(ge=1, le=MAX_PERIODS)]
+    periods: Annotated[int, Meta(ge=1, le=MAX_PERIODS_PER_QUERY)]
     key: str = ""
     """A key ID or key ARN."""
     user_name: str = ""
@@ -42,12 +42,12 @@ class CountQuery(msgspec.Struct, frozen=True, array_like=True, gc=False):
     has_error: bool | None = None
 
     @property
-    def slots(self) -> range:
+    def time_slots(self) -> range:
         """The 15-minute intervals that the query covers, numbered from the Unix epoch."""
         return range(self.first_slot, self.first_slot + self.slots_per_period * self.periods)
 
 
-class CountPermit(msgspec.Struct, frozen=True, array_like=True, gc=False):
+class EventCountAuthorization(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """A module's signed statement that its bearer may get the counts of these events from an event reader."""
 
     module: ModuleIdField
@@ -55,7 +55,7 @@ class CountPermit(msgspec.Struct, frozen=True, array_like=True, gc=False):
     query: CountQuery
 
 
-class TrailCounts(msgspec.Struct, frozen=True, array_like=True, gc=False):
+class AuditTrailCounts(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """An event reader's counts for one module. The first four fields are as in AuditTrailEvents."""
 
     module: ModuleIdField
@@ -71,9 +71,9 @@ class TrailCounts(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """``keys`` covers only the events from this time on; 0 if it covers all periods."""
 
 
-COUNT_PERMIT_CODEC: Final[SignedCodec[CountPermit]] = SignedCodec(
-    CountPermit, Label.EVENT_COUNT_PERMIT, "a permit to count events"
+COUNT_AUTHORIZATION_CODEC: Final[SignedCodec[EventCountAuthorization]] = SignedCodec(
+    EventCountAuthorization, Label.EVENT_COUNT_PERMIT, "a permit to count events"
 )
-COUNTS_CODEC: Final[StrictCodec[tuple[TrailCounts, ...]]] = StrictCodec(
-    tuple[TrailCounts, ...], "counts from an event reader"
+COUNTS_CODEC: Final[StrictCodec[tuple[AuditTrailCounts, ...]]] = StrictCodec(
+    tuple[AuditTrailCounts, ...], "counts from an event reader"
 )

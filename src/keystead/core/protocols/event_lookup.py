@@ -40,7 +40,7 @@ class EventQuery(msgspec.Struct, frozen=True, array_like=True, gc=False):
     value: str = ""
 
 
-class EventPage(msgspec.Struct, frozen=True, array_like=True, gc=False):
+class EventPageRequest(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """A customer's request for one page of a query's results."""
 
     query: EventQuery
@@ -49,17 +49,17 @@ class EventPage(msgspec.Struct, frozen=True, array_like=True, gc=False):
     limit: Annotated[int, msgspec.Meta(ge=1, le=MAX_EVENTS_PER_PAGE)]
 
 
-class EventLookupPermit(msgspec.Struct, frozen=True, array_like=True, gc=False):
+class EventLookupAuthorization(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """A module's signed statement that the bearer may read this page of events."""
 
     module: ModuleIdField
     """The module that authorized the request."""
     expires: Milliseconds
     """When the permit expires, which is when the customer's authenticated request does."""
-    page: EventPage
+    page: EventPageRequest
 
 
-class SignedAccountChainHead(msgspec.Struct, frozen=True, array_like=True, gc=False):
+class SignedAuditChainHead(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """A module's statement of where an account's hash chain ends, so that a reader cannot omit the newest events."""
 
     module: ModuleIdField
@@ -72,15 +72,15 @@ class SignedAccountChainHead(msgspec.Struct, frozen=True, array_like=True, gc=Fa
     """
 
 
-PERMIT_CODEC: Final[SignedCodec[EventLookupPermit]] = SignedCodec(
-    EventLookupPermit, Label.EVENT_PERMIT, "a permit to read events"
+LOOKUP_AUTHORIZATION_CODEC: Final[SignedCodec[EventLookupAuthorization]] = SignedCodec(
+    EventLookupAuthorization, Label.EVENT_PERMIT, "a permit to read events"
 )
-STATEMENT_CODEC: Final[SignedCodec[SignedAccountChainHead]] = SignedCodec(
-    SignedAccountChainHead, Label.ACCOUNT_END, "a module's signed statement of an account's last audit event"
+SIGNED_CHAIN_HEAD_CODEC: Final[SignedCodec[SignedAuditChainHead]] = SignedCodec(
+    SignedAuditChainHead, Label.ACCOUNT_END, "a module's signed statement of an account's last audit event"
 )
 
 
-class TrailCursor(msgspec.Struct, frozen=True, array_like=True, gc=False):
+class AuditTrailCursor(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """The pagination position in one module's events, which are listed newest first."""
 
     module: ModuleIdField
@@ -96,13 +96,13 @@ class PageToken(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """Digest of the query, because a token is valid only for the query that it was issued for."""
     latest: Milliseconds
     """Time of the last returned event. For modules without a cursor, only events up to this time are listed."""
-    places: tuple[TrailCursor, ...]
+    places: tuple[AuditTrailCursor, ...]
 
 
 _TOKEN_CODEC: Final[StrictCodec[PageToken]] = StrictCodec(PageToken, "a page token")
 
 
-def encode_page_token(query: EventQuery, latest: int, places: tuple[TrailCursor, ...]) -> str:
+def encode_page_token(query: EventQuery, latest: int, places: tuple[AuditTrailCursor, ...]) -> str:
     """Return the token for the next page."""
     return (
         urlsafe_b64encode(_TOKEN_CODEC.encode(PageToken(1, _compute_query_digest(query), latest, places)))
@@ -111,7 +111,7 @@ def encode_page_token(query: EventQuery, latest: int, places: tuple[TrailCursor,
     )
 
 
-def decode_page_token(page: EventPage) -> PageToken:
+def decode_page_token(page: EventPageRequest) -> PageToken:
     """Return the position at which a page starts; raises FormatError unless its token was issued for this query."""
     if not page.token:
         return PageToken(1, _compute_query_digest(page.query), page.query.end, ())
@@ -129,7 +129,7 @@ def _compute_query_digest(query: EventQuery) -> bytes:
     return sha256(msgspec.msgpack.encode(query))[:_QUERY_DIGEST_BYTES]
 
 
-class TrailEvents(msgspec.Struct, frozen=True, array_like=True, gc=False):
+class AuditTrailEvents(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """An event reader's results for one module, newest first.
 
     If the query has no attribute, the records are returned as stored in the audit trail, where each group links to the
@@ -150,6 +150,6 @@ class TrailEvents(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """Whether there are older events."""
 
 
-RESPONSE_CODEC: Final[StrictCodec[tuple[TrailEvents, ...]]] = StrictCodec(
-    tuple[TrailEvents, ...], "a response from an event reader"
+RESPONSE_CODEC: Final[StrictCodec[tuple[AuditTrailEvents, ...]]] = StrictCodec(
+    tuple[AuditTrailEvents, ...], "a response from an event reader"
 )

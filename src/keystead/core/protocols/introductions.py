@@ -33,23 +33,23 @@ class DatabaseHostAnnouncement(msgspec.Struct, frozen=True, array_like=True):
     client_certificate: _Certificate
 
 
-INTRODUCTION_CODEC: Final = SignedCodec(
+HOST_ANNOUNCEMENT_CODEC: Final = SignedCodec(
     DatabaseHostAnnouncement, Label.DATABASE_INTRODUCTION, "a database server announcement"
 )
 
 
-def verify_introduction(encoded: bytes, name: str, state: DomainState) -> DatabaseHostAnnouncement:
+def verify_database_host_announcement(encoded: bytes, name: str, state: DomainState) -> DatabaseHostAnnouncement:
     """Verify and return the database server announcement from the host with this name; raises a Refusal.
 
     No single compromised service can add a database server. A host's link service delivers the announcement but cannot
     sign it, and its coordinator can sign one but cannot deliver it.
     """
-    introduction = INTRODUCTION_CODEC.decode(encoded)
+    introduction = HOST_ANNOUNCEMENT_CODEC.decode(encoded)
     # A compromised link service alone must not be able to add its own server to the database cluster.
     signer = state.get_operators_with(Permission.CARRY).get(introduction.signer)
     if signer is None:
         raise NotPermitted("the database server announcement is not signed by a coordinator of the domain")
-    INTRODUCTION_CODEC.verify(signer.public.ed25519, encoded)
+    HOST_ANNOUNCEMENT_CODEC.verify(signer.public.ed25519, encoded)
     # Stops the replay of a genuine introduction from another host or domain.
     if (introduction.domain, introduction.name) != (state.domain, name):
         raise FormatError("the database server announcement is for another host or domain")

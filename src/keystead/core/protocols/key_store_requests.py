@@ -91,7 +91,7 @@ class BindingStatus(msgspec.Struct, frozen=True, array_like=True, gc=False):
     fate: BoundKeyState
 
 
-BINDINGS_CODEC: Final = StrictCodec[tuple[KeyBinding, ...]](tuple[KeyBinding, ...], "key bindings")
+KEY_BINDINGS_CODEC: Final = StrictCodec[tuple[KeyBinding, ...]](tuple[KeyBinding, ...], "key bindings")
 """Content of the response to ``reconcile``: the bindings to report next."""
 BINDING_STATUSES_CODEC: Final = StrictCodec[tuple[BindingStatus, ...]](tuple[BindingStatus, ...], "binding statuses")
 """Content of a ``reconcile`` request."""
@@ -162,4 +162,4 @@ def parse_key_bindings_to_report(encoded: bytes) -> tuple[KeyBinding, ...]:
 
     Does not verify the response's signature. The front end uses this to look up the records of these keys.
     """
-    return BINDINGS_CODEC.decode(_response_codec.decode(encoded).content)
+    return KEY_BINDINGS_CODEC.decode(_response_codec.decode(encoded).content)

@@ -15,10 +15,10 @@ MAX_OPENING_MESSAGE_BYTES: Final = 96
 MAX_MEMBERS: Final = 1024
 """Limit on the members named in a request, and on the members' signed promises in a response."""
 MAX_HOSTS: Final = 256
-HOST_LIST_FORMAT_LEVEL: Final = 3
+MIN_FORMAT_LEVEL_FOR_HOST_LISTS: Final = 3
 """Lowest format level at which link services exchange the addresses of hosts."""
 
-CLOCK_SERVICE: Final = "clock"
+CLOCK_SERVICE_NAME: Final = "clock"
 """Name of the service through which a host reports its time (``services.link.readiness``)."""
 
 LinkServiceName = Annotated[str, msgspec.Meta(pattern=r"\A[a-z0-9][a-z0-9._-]{0,63}\Z")]
@@ -34,7 +34,7 @@ class ForwardConnectionRequest(msgspec.Struct, frozen=True, array_like=True, tag
     service: LinkServiceName
 
 
-class DocumentSyncRequest(msgspec.Struct, frozen=True, array_like=True, tag=2):
+class DomainDocumentSyncRequest(msgspec.Struct, frozen=True, array_like=True, tag=2):
     """Opens an exchange of domain documents."""
 
     domain: DomainIdField
@@ -87,7 +87,7 @@ class HostList(msgspec.Struct, frozen=True, array_like=True, tag=4):
     """The other hosts, by the names of their link services."""
 
 
-Opening: TypeAlias = ForwardConnectionRequest | DocumentSyncRequest
+Opening: TypeAlias = ForwardConnectionRequest | DomainDocumentSyncRequest
 Message: TypeAlias = LatestVersionNotice | FetchVersionRequest | FetchVersionResponse | HostList
 
 OPENING_MESSAGE_CODEC: Final[StrictCodec[Opening]] = StrictCodec(Opening, "the first message between link services")

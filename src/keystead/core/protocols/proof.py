@@ -34,7 +34,7 @@ from keystead.primitives.labels import Label
 from keystead.primitives.sealing import derive
 
 PROOF_VERSION: Final = 1
-SIGNED_PROOF_VERSION: Final = 2
+CLIENT_SIGNED_PROOF_VERSION: Final = 2
 """The format version of a proof that contains the client's own signature."""
 PROOF_LIFETIME_MS: Final = 30_000
 """Time from issue to expiry. Proofs with a longer lifetime are rejected."""
@@ -75,7 +75,7 @@ CREDENTIAL_CONDITION_KEYS: Final = frozenset(
 CONNECTION_CONDITION_KEYS: Final = frozenset(("aws:securetransport", "aws:sourceip", "aws:useragent"))
 """Condition keys for which the authentication service trusts the service that has the client's connection."""
 _PROOF_CONDITION_KEYS: Final = CREDENTIAL_CONDITION_KEYS | CONNECTION_CONDITION_KEYS
-MAX_NAMED_PRINCIPALS: Final = 2_184
+MAX_PRINCIPALS_PER_POLICY: Final = 2_184
 """The number of account ids that fit into a policy of 32,768 bytes."""
 MAX_PRINCIPAL_NAME_CHARACTERS: Final = 640
 """The length of the longest principal ARN, rounded up."""
@@ -119,7 +119,7 @@ class SharedClaims(msgspec.Struct, frozen=True, array_like=True, gc=False):
     empty.
     """
     existing_principals: Annotated[
-        dict[PrincipalName, PrincipalName], msgspec.Meta(max_length=MAX_NAMED_PRINCIPALS)
+        dict[PrincipalName, PrincipalName], msgspec.Meta(max_length=MAX_PRINCIPALS_PER_POLICY)
     ] = {}
     """The principals in the request's policy or grant that the authentication service found to exist: their unique ids,
     by ARN.
@@ -214,14 +214,14 @@ def decode_shared_claims(encoded: Buffer) -> SharedClaims:
     return _shared_claims_codec.decode(encoded)
 
 
-class ProofIssuer:
+class AuthenticationProofIssuer:
     """Creates proofs under one proof key."""
 
     def __init__(self, key: Buffer) -> None:
         """Copy the proof key; the caller may wipe it."""
         self._mac = Mac(key)
 
-    def prove(
+    def issue_proof(
         self, shared_claims: bytes, proof_id: bytes, body: bytes, issued: int, expires: int, signature: bytes = b""
     ) -> bytes:
         """Return a MAC-protected proof that the request with these encoded claims and this body digest is authentic.
@@ -230,7 +230,7 @@ class ProofIssuer:
         """
         if signature:
             shared_claims = len(signature).to_bytes(_SIGNATURE_LENGTH_BYTES, "big") + signature + shared_claims
-        version = SIGNED_PROOF_VERSION if signature else PROOF_VERSION
+        version = CLIENT_SIGNED_PROOF_VERSION if signature else PROOF_VERSION
         signed_content = _PROOF_HEADER_STRUCT.pack(version, proof_id, body, issued, expires) + shared_claims
         return signed_content + self._mac.compute_tag(signed_content)
 
@@ -284,7 +284,7 @@ def read_unverified_claims(proof: bytes) -> Claims:
 
     This is for services that only relay the proof.
     """
-    if len(proof) < _HEADER_BYTES + _TAG_BYTES or proof[0] not in (PROOF_VERSION, SIGNED_PROOF_VERSION):
+    if len(proof) < _HEADER_BYTES + _TAG_BYTES or proof[0] not in (PROOF_VERSION, CLIENT_SIGNED_PROOF_VERSION):
         raise errors.FormatError("the proof of authentication is malformed or has an unsupported version")
     _, proof_id, body, issued, expires = _PROOF_HEADER_STRUCT.unpack_from(proof)
     shared_claims = get_encoded_shared_claims(proof)

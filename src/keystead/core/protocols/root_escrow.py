@@ -16,10 +16,10 @@ from keystead.core.tokens.envelope import join_length_prefixed
 from keystead.primitives import hpke
 from keystead.primitives.labels import Label
 
-MAX_SEALED_BYTES: Final = 4096
+MAX_SEALED_SECRETS_BYTES: Final = 4096
 
 PublicKey = Annotated[bytes, msgspec.Meta(min_length=hpke.PUBLIC_KEY_BYTES, max_length=hpke.PUBLIC_KEY_BYTES)]
-SealedSecrets = Annotated[bytes, msgspec.Meta(max_length=MAX_SEALED_BYTES)]
+SealedSecrets = Annotated[bytes, msgspec.Meta(max_length=MAX_SEALED_SECRETS_BYTES)]
 
 
 class StoreSecretsRequest(msgspec.Struct, frozen=True, array_like=True, tag=1):

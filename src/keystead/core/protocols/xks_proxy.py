@@ -180,7 +180,7 @@ def parse_response(status: int, body: bytes, expected: type[T]) -> T:
     raise KeyStoreError(_FAILURES_BY_ERROR_NAME.get(failure.error_name, KeyStoreFailure.UNREADABLE))
 
 
-def extract_outer_layer(request: XksEncryptRequest, response: XksEncryptResponse) -> KeyStoreEncryptionLayer:
+def extract_outer_ciphertext(request: XksEncryptRequest, response: XksEncryptResponse) -> KeyStoreEncryptionLayer:
     """Return the external key store's ciphertext from an Encrypt response; it is the outer encryption layer.
 
     Raises KeyStoreError if its integrity value or size is wrong.

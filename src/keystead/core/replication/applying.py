@@ -13,14 +13,14 @@ from msgspec.structs import replace
 from keystead.core.keys.metadata import (
     DAY_MS,
     EXTERNAL_ORIGIN,
-    PENDING_VERSION,
+    PENDING_VERSION_NUMBER,
     KeyMetadata,
     KeyVersion,
     MultiRegionState,
     adjust_shredding_rule,
 )
 from keystead.core.keys.next_state import build_next_state
-from keystead.core.keys.record import KeyTransaction, TokenChange, VerifiedKeyRecord
+from keystead.core.keys.record import KeyTokenChange, KeyTransaction, VerifiedKeyRecord
 from keystead.core.keys.vault import PlaintextMaterial, Vault
 from keystead.core.keys.versions import build_key_version, promote_pending_version
 from keystead.core.replication import shared
@@ -32,7 +32,7 @@ from keystead.identifiers import DomainKeyId, Region
 class KeyVersionChanges(NamedTuple):
     """The changes that give a key the versions of its primary."""
 
-    tokens: tuple[TokenChange, ...]
+    tokens: tuple[KeyTokenChange, ...]
     removed: tuple[int, ...]
     fields: dict[str, Any]
     """The metadata changes for ``versions`` and ``pending``."""
@@ -56,7 +56,7 @@ def synchronize_versions(
         _get_material_id(version) for version in remote.versions[:count]
     ]:
         raise RecordError("the versions in the replication message do not match the key's versions")
-    added: list[tuple[KeyVersion, TokenChange | None]] = []
+    added: list[tuple[KeyVersion, KeyTokenChange | None]] = []
     for version in remote.versions[count:]:
         if (
             pending
@@ -81,8 +81,8 @@ def synchronize_versions(
     remaining = {(version.material_id, version.domain_key) for version in (*versions, pending) if version}
     if (before.material_id, before.domain_key) not in remaining:
         changes["left_under"] = vault.newest_domain_key
-    is_replaced = any(token.version == PENDING_VERSION for token in tokens)
-    return KeyVersionChanges(tokens, () if is_replaced else (PENDING_VERSION,), changes)
+    is_replaced = any(token.version == PENDING_VERSION_NUMBER for token in tokens)
+    return KeyVersionChanges(tokens, () if is_replaced else (PENDING_VERSION_NUMBER,), changes)
 
 
 def _get_material_id(version: KeyVersion | shared.ReplicatedKeyVersion) -> bytes:
@@ -91,7 +91,7 @@ def _get_material_id(version: KeyVersion | shared.ReplicatedKeyVersion) -> bytes
 
 def build_replicated_version(
     vault: Vault, metadata: KeyMetadata, version: shared.ReplicatedKeyVersion, material: Mapping[int, PlaintextMaterial]
-) -> tuple[KeyVersion, TokenChange | None]:
+) -> tuple[KeyVersion, KeyTokenChange | None]:
     """Build a key version and its key token from the material in a replication message.
 
     The token is None if the message has no material for the version, which must then be imported in this region. Raises
@@ -121,11 +121,11 @@ def _build_version_without_material(version: shared.ReplicatedKeyVersion, newest
 def has_pending_replication(metadata: KeyMetadata) -> bool:
     """Whether the key awaits a region's acknowledgement, or must finish a step that was waiting for one."""
     return metadata.multi_region is not None and (
-        bool(metadata.multi_region.unacknowledged) or _has_follow_up_step(metadata)
+        bool(metadata.multi_region.unacknowledged) or _has_postponed_change(metadata)
     )
 
 
-def build_follow_up_change(vault: Vault, key: VerifiedKeyRecord, now: int) -> KeyTransaction | None:
+def build_change_after_acknowledgement(vault: Vault, key: VerifiedKeyRecord, now: int) -> KeyTransaction | None:
     """Return the change that a primary key had postponed until other regions responded, or None.
 
     There are three cases. After its last replica is deleted, a key that was waiting for that gets its deletion date.
@@ -133,7 +133,7 @@ def build_follow_up_change(vault: Vault, key: VerifiedKeyRecord, now: int) -> Ke
     it learned that it has a replica, that replica becomes the primary.
     """
     metadata = key.metadata
-    if not _has_follow_up_step(metadata):
+    if not _has_postponed_change(metadata):
         return None
     if metadata.shredded and metadata.multi_region is not None:
         return KeyTransaction(
@@ -143,7 +143,7 @@ def build_follow_up_change(vault: Vault, key: VerifiedKeyRecord, now: int) -> Ke
         due = now + metadata.deletion_window * DAY_MS
         return KeyTransaction((build_next_state(vault, key, state="PendingDeletion", deletion=due),))
     token, fields = promote_pending_version(vault, key, now)
-    return KeyTransaction((build_next_state(vault, key, tokens=(token,), removed=(PENDING_VERSION,), **fields),))
+    return KeyTransaction((build_next_state(vault, key, tokens=(token,), removed=(PENDING_VERSION_NUMBER,), **fields),))
 
 
 def stop_awaiting_primary(
@@ -183,7 +183,7 @@ def apply_replication_message(
     updated = _apply_acknowledgement(key.metadata, related, message)
     if material and key.metadata.shredded and key.metadata.is_replica:
         # The primary was rolled back: it sends material although it had acknowledged the deletion of this replica.
-        updated = shared.remove_former_region(
+        updated = shared.remove_from_deleted_regions(
             key.metadata.region, replace(updated, unacknowledged=_add_regions(updated.unacknowledged, updated.primary))
         )
     if updated == related:
@@ -201,12 +201,12 @@ def has_primary_conflict(metadata: KeyMetadata, message: MessageContents) -> boo
     return is_primary_there and not metadata.is_replica and not metadata.shredded
 
 
-def is_up_to_date(metadata: KeyMetadata) -> bool:
+def can_acknowledge_update(metadata: KeyMetadata) -> bool:
     """Whether a replica may acknowledge its primary's update; false while it waits for imported material."""
     return not (metadata.is_replica and shared.lacks_pending_material(metadata))
 
 
-def _has_follow_up_step(metadata: KeyMetadata) -> bool:
+def _has_postponed_change(metadata: KeyMetadata) -> bool:
     if metadata.is_replica or metadata.multi_region is None:
         return False
     if metadata.shredded:

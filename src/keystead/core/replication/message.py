@@ -16,7 +16,7 @@ from msgspec import Meta
 
 from keystead.core.domain.state import DomainState, Member
 from keystead.core.encoding import Bytes16, Bytes32, DocumentCodec
-from keystead.core.keys.metadata import MAX_SIGNERS
+from keystead.core.keys.metadata import MAX_SIGNERS_PER_KEY
 from keystead.core.keys.record import VerifiedKeyRecord
 from keystead.core.keys.vault import PlaintextMaterial
 from keystead.core.replication.shared import MultiRegionSharedProperties
@@ -60,7 +60,7 @@ class MessageContents(msgspec.Struct, frozen=True, array_like=True, kw_only=True
     """``compute_request_digest`` of the customer's request that the sender authorized; empty if there is none."""
     expires: Annotated[int, Meta(ge=0, lt=2**53)] = 0
     """When the authorization of that request expires."""
-    signers: Annotated[tuple[Bytes32, ...], Meta(max_length=MAX_SIGNERS)] = ()
+    signers: Annotated[tuple[Bytes32, ...], Meta(max_length=MAX_SIGNERS_PER_KEY)] = ()
     """The key's signers; see ``KeyMetadata.signers``."""
 
 
@@ -88,7 +88,7 @@ def _omit_empty_signers(fields: list[Any]) -> None:
         fields.pop()
 
 
-CONTENTS_CODEC: Final[DocumentCodec[MessageContents]] = DocumentCodec(
+MESSAGE_CONTENTS_CODEC: Final[DocumentCodec[MessageContents]] = DocumentCodec(
     MessageContents, "keystead letter contents", 1, _omit_empty_signers
 )
 MESSAGE_CODEC: Final[DocumentCodec[ReplicationMessage]] = DocumentCodec(ReplicationMessage, "keystead letter", 1)
@@ -103,7 +103,7 @@ def sign_message(
     contents: MessageContents, materials: Sequence[Secret], recipients: Iterable[Member], author: IdentityKey
 ) -> bytes:
     """Return the signed message, with the key material, if any, encrypted separately to each of ``recipients``."""
-    encoded_contents = CONTENTS_CODEC.encode(contents)
+    encoded_contents = MESSAGE_CONTENTS_CODEC.encode(contents)
     packages: tuple[WrappedKeyMaterial, ...] = ()
     if materials:
         with _pack_secrets(materials) as packed:
@@ -111,7 +111,7 @@ def sign_message(
                 [
                     WrappedKeyMaterial(
                         member.id,
-                        seal_to(member.hybrid_key, _build_hpke_info(encoded_contents, member.id), packed.view),
+                        seal_to(member.hpke_public_key, _build_hpke_info(encoded_contents, member.id), packed.view),
                     )
                     for member in recipients
                 ]
@@ -134,7 +134,7 @@ def verify_message(
     NotAMember, SignatureError.
     """
     message = MESSAGE_CODEC.decode(encoded)
-    contents = CONTENTS_CODEC.decode(message.contents)
+    contents = MESSAGE_CONTENTS_CODEC.decode(message.contents)
     # Stops one partner from speaking for another region, and a relay from redirecting a message to this one.
     if contents.sender.domain != partner.domain or contents.addressee != here:
         raise WrongDomain(

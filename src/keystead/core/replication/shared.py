@@ -89,7 +89,9 @@ def mark_for_replication(before: KeyMetadata, after: KeyMetadata) -> KeyMetadata
         if after.is_newly_shredded(before):
             # If this region is listed as former, that was an earlier replica: the deletion of this one is not
             # acknowledged yet.
-            return _add_unacknowledged_regions(after, remove_former_region(after.region, related), {related.primary})
+            return _add_unacknowledged_regions(
+                after, remove_from_deleted_regions(after.region, related), {related.primary}
+            )
         return (
             _add_unacknowledged_regions(after, related, {related.primary})
             if _is_pending_material_removed(before, after)
@@ -120,7 +122,7 @@ def get_primary_to_notify_of_deletion(metadata: KeyMetadata) -> Region | None:
     return None if metadata.region in related.former else related.primary
 
 
-def remove_former_region(region: Region, related: MultiRegionState) -> MultiRegionState:
+def remove_from_deleted_regions(region: Region, related: MultiRegionState) -> MultiRegionState:
     """Return the multi-Region state without ``region`` in its list of regions whose replica was deleted."""
     return replace(related, former=tuple([former for former in related.former if former != region]))
 

@@ -22,8 +22,8 @@ ENVELOPE_VERSION: Final = 1
 DOMAIN_KEY_ID_BYTES: Final = 16
 _HEADER_BYTES: Final = 2 + DOMAIN_KEY_ID_BYTES
 _NONCE_END_OFFSET: Final = _HEADER_BYTES + NONCE_BYTES
-_PRECOMPUTED_LENGTH_COUNT: Final = 256
-_LENGTH_PREFIXES: Final = tuple(size.to_bytes(4, "big") for size in range(_PRECOMPUTED_LENGTH_COUNT))
+_PRECOMPUTED_LENGTH_PREFIX_COUNT: Final = 256
+_LENGTH_PREFIXES: Final = tuple(size.to_bytes(4, "big") for size in range(_PRECOMPUTED_LENGTH_PREFIX_COUNT))
 
 
 @unique
@@ -41,10 +41,10 @@ class SealedContentType(IntEnum):
     @property
     def label(self) -> Label:
         """Return the cryptographic domain-separation label for this type of content."""
-        return _LABELS[self]
+        return _LABEL_BY_CONTENT_TYPE[self]
 
 
-_LABELS: Final = {
+_LABEL_BY_CONTENT_TYPE: Final = {
     SealedContentType.KEY_HEAD: Label.KEY_HEAD,
     SealedContentType.KEY_TOKEN: Label.KEY_TOKEN,
     SealedContentType.OPERATOR_KEY_TOKEN: Label.OPERATOR_KEY_TOKEN,
@@ -104,5 +104,5 @@ def join_length_prefixed(*fields: bytes) -> bytes:
     parts: list[bytes] = []
     for field in fields:
         size = len(field)
-        parts += (_LENGTH_PREFIXES[size] if size < _PRECOMPUTED_LENGTH_COUNT else size.to_bytes(4, "big"), field)
+        parts += (_LENGTH_PREFIXES[size] if size < _PRECOMPUTED_LENGTH_PREFIX_COUNT else size.to_bytes(4, "big"), field)
     return b"".join(parts)

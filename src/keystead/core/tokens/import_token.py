@@ -34,7 +34,7 @@ class ImportClaims(msgspec.Struct, frozen=True, array_like=True):
 _claims_codec: Final[StrictCodec[ImportClaims]] = StrictCodec(ImportClaims, "the claims of an import token")
 
 
-def build_binding(account: AccountId, region: Region, key_id: KeyId) -> bytes:
+def build_import_associated_data(account: AccountId, region: Region, key_id: KeyId) -> bytes:
     """Return the associated data that ties an import token to one account, region and key."""
     return join_length_prefixed(account.encode(), region.encode(), key_id.encode())
 

@@ -41,7 +41,9 @@ PRIVATE_KEY_BYTE_RANGE_BY_SPEC: Final[Mapping[str, range]] = MappingProxyType(
 _MATERIAL_ID_BYTES: Final = 32
 
 
-def build_binding(account: AccountId, region: Region, key_id: KeyId, version: int, usage: str) -> bytes:
+def build_key_token_associated_data(
+    account: AccountId, region: Region, key_id: KeyId, version: int, usage: str
+) -> bytes:
     """Return the associated data that ties encrypted key material to its account, region, key, version and usage.
 
     ``version`` is 0 for material that is still pending.

@@ -15,7 +15,7 @@ from keystead.host.config import production, schema
 from keystead.host.config.toml_io import Configuration
 
 
-def configure_service(
+def configure_added_service(
     service: str,
     current: Mapping[str, msgspec.Struct],
     without_service: production.ProductionSettings,

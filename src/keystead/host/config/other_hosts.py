@@ -14,14 +14,14 @@ import msgspec
 from msgspec.structs import replace
 
 from keystead.core.domain.state import Name
-from keystead.core.protocols.links import CLOCK_SERVICE
+from keystead.core.protocols.links import CLOCK_SERVICE_NAME
 from keystead.errors import OperatorError
 from keystead.host.config import schema
 from keystead.host.config.toml_io import decode, load
 from keystead.host.safe_paths import read_regular_file
 from keystead.host.service_names import AUTHENTICATION, COORDINATOR, DATABASE, EVENTS, KEY_STORES
 
-LINK_HOSTS_FILE: Final = "hosts"
+DISCOVERED_HOSTS_FILE: Final = "hosts"
 """Name of the file in the domain directory in which the link service lists the other hosts."""
 
 
@@ -54,21 +54,21 @@ class PeerHostAddresses(msgspec.Struct, frozen=True, forbid_unknown_fields=True)
         return [self._format_address(host, service) for host in self.hosts for service in services]
 
     @property
-    def modules(self) -> list[str]:
+    def module_addresses(self) -> list[str]:
         """The addresses of the security modules on all other hosts."""
         return [self._format_address(host, module) for host in self.hosts for module in host.modules]
 
     @property
-    def clocks(self) -> dict[str, str]:
+    def clock_addresses(self) -> dict[str, str]:
         """The address at which each host reports its time, by host name."""
-        return self.map_addresses_by_host(CLOCK_SERVICE)
+        return self.map_addresses_by_host(CLOCK_SERVICE_NAME)
 
     def map_addresses_by_host(self, service: str) -> dict[str, str]:
         """Return the address of one service on every other host, by host name."""
         return {host.name: self._format_address(host, service) for host in self.hosts}
 
     @property
-    def own_link(self) -> str:
+    def local_link_service_address(self) -> str:
         """The address of the socket on which this host's front ends report to its link service.
 
         Its name starts with a dot, so it cannot clash with the sockets that are named after other hosts.
@@ -94,17 +94,17 @@ def read_other_hosts(file: Path, domain_directory: Path) -> PeerHostAddresses | 
     """Return the other hosts of the domain; None if ``file`` does not exist. Raises OperatorError."""
     if not file.exists():
         return None
-    configured, from_link = load(file, PeerHostAddresses), read_hosts_from_link(domain_directory)
+    configured, from_link = load(file, PeerHostAddresses), read_discovered_hosts(domain_directory)
     return configured if from_link is None else replace(configured, hosts=from_link)
 
 
-def read_hosts_from_link(domain_directory: Path) -> list[PeerHost] | None:
+def read_discovered_hosts(domain_directory: Path) -> list[PeerHost] | None:
     """Return the hosts from the file that the link service writes; None if there is no such file.
 
     A damaged file counts as missing, so that write access to the domain directory is not enough to stop the other
     services.
     """
-    file = domain_directory / LINK_HOSTS_FILE
+    file = domain_directory / DISCOVERED_HOSTS_FILE
     with suppress(OperatorError, OSError):
         return decode(read_regular_file(file), file, PeerHostsFile).hosts  # a named pipe would keep ``load`` waiting
     return None
@@ -122,7 +122,9 @@ def add_other_hosts(configuration: Configuration, others: PeerHostAddresses) -> 
         case schema.CoordinatorConfiguration():
             named = others.map_addresses_by_host(COORDINATOR)
             return replace(
-                configuration, modules=[*configuration.modules, *others.modules], others=configuration.others | named
+                configuration,
+                modules=[*configuration.modules, *others.module_addresses],
+                others=configuration.others | named,
             )
         case schema.AuthenticationConfiguration():
             return replace(
@@ -137,8 +139,8 @@ def add_other_hosts(configuration: Configuration, others: PeerHostAddresses) -> 
                     _add_remote_services(_add_remote_modules(entry, others), others) for entry in configuration.regions
                 ],
                 remote_authentication=[*configuration.remote_authentication, *others.list_addresses(AUTHENTICATION)],
-                clocks=others.clocks | configuration.clocks,
-                link=configuration.link or others.own_link,
+                clocks=others.clock_addresses | configuration.clocks,
+                link=configuration.link or others.local_link_service_address,
             )
         case schema.IdentityConfiguration():
             remote = [*configuration.remote_authentication, *others.list_addresses(AUTHENTICATION)]
@@ -155,11 +157,11 @@ def add_other_hosts(configuration: Configuration, others: PeerHostAddresses) -> 
                 AUTHENTICATION,
                 KEY_STORES,
                 EVENTS,
-                CLOCK_SERVICE,
+                CLOCK_SERVICE_NAME,
                 *{DATABASE} & configuration.offers.keys(),
             ]
             peers = [schema.LinkPeer(entry.name, entry.address, [*entry.modules, *services]) for entry in others.hosts]
-            front_ends = configuration.front_ends or others.own_link
+            front_ends = configuration.front_ends or others.local_link_service_address
             return replace(configuration, peers=[*configuration.peers, *peers], front_ends=front_ends)
         case _:
             return configuration
@@ -169,7 +171,7 @@ Region = TypeVar("Region", bound=schema.RegionConfiguration)
 
 
 def _add_remote_modules(region: Region, others: PeerHostAddresses) -> Region:
-    return replace(region, remote_modules=[*region.remote_modules, *others.modules])
+    return replace(region, remote_modules=[*region.remote_modules, *others.module_addresses])
 
 
 def _add_remote_services(
@@ -195,7 +197,7 @@ def exclude_hosts(
     """Return a front end's configuration without the services of the named hosts."""
     # A host's addresses differ only in the name of the service.
     affixes = [
-        configuration.clocks[name].rpartition(CLOCK_SERVICE)[::2] for name in names if name in configuration.clocks
+        configuration.clocks[name].rpartition(CLOCK_SERVICE_NAME)[::2] for name in names if name in configuration.clocks
     ]
 
     def filter_addresses(addresses: list[str]) -> list[str]:

@@ -19,7 +19,7 @@ from keystead.host.listener import ALL_ADDRESSES
 
 STANDBY_AUTHENTICATION_SERVICE: Final = f"{service_names.AUTHENTICATION}-1"
 """The authentication service that responds while the first one is down. Both have the same files and signing key."""
-LINK_SUFFIX: Final = ".link"
+LINK_CONFIGURATION_SUFFIX: Final = ".link"
 """Appended to a service's name to get the configuration name of the link service in the same pod."""
 AUTHENTICATION_SERVICES: Final = (service_names.AUTHENTICATION, STANDBY_AUTHENTICATION_SERVICE)
 OPTIONAL_POD_SERVICES: Final = (service_names.IDENTITY, *TLS_SERVERS)
@@ -60,7 +60,7 @@ def build_configurations(
         by_name[service] = _adapt_to_pods(
             by_name[service], [*map(_format_remote_address, modules)], [*map(_format_remote_address, others)]
         )
-        by_name[f"{service}{LINK_SUFFIX}"] = _configure_link(service, modules, others, settings)
+        by_name[f"{service}{LINK_CONFIGURATION_SUFFIX}"] = _configure_link(service, modules, others, settings)
     del by_name[service_names.METRICS]  # this configuration is for all processes of a single host
     # The archiver and the event reader, if enabled, run in each module's pod and need no changes here.
     return by_name
@@ -114,7 +114,7 @@ def _use_remote_modules(region: schema.KeyRegionConfiguration, modules: list[str
 def _format_remote_address(service: str) -> str:
     """Return the address of the local socket that forwards connections to a service in another pod."""
     link_directory = production.RUNTIME_DIRECTORY / service_names.LINK
-    return f"unix:{link_directory / format_host_name(service) / get_base_service(service)}"
+    return f"unix:{link_directory / format_host_name(service) / get_canonical_service_name(service)}"
 
 
 def _configure_link(
@@ -138,12 +138,14 @@ def _configure_link(
     offered |= {entry: [entry, *beside_module] for entry in modules}
     # A module's pod calls no other service. It still connects to the coordinator's pod, to get the new domain tokens
     # that say which pods may connect to it.
-    wanted = peers.get(get_base_service(service), [_build_peer(service_names.COORDINATOR, [])])
-    link = production.configure_link(settings.domain, offered.get(service, [get_base_service(service)]), wanted)
+    wanted = peers.get(get_canonical_service_name(service), [_build_peer(service_names.COORDINATOR, [])])
+    link = production.configure_link(
+        settings.domain, offered.get(service, [get_canonical_service_name(service)]), wanted
+    )
     return replace(link, host=ALL_ADDRESSES)
 
 
-def get_base_service(service: str) -> str:
+def get_canonical_service_name(service: str) -> str:
     """Return the name under which a service stores its files and is reached by other pods.
 
     The standby authentication service uses the name of the primary one. Every other service uses its own name.

@@ -22,7 +22,7 @@ CONFIGURATION_DIRECTORY: Final = Path("/etc/keystead")
 HOSTS_FILE: Final = CONFIGURATION_DIRECTORY / "hosts.toml"
 """Lists the other hosts of the domain (see ``other_hosts``)."""
 STATE_DIRECTORY: Final = Path("/var/lib/keystead")
-INCOMING_DIRECTORY: Final = "incoming"
+INSTALL_STAGING_DIRECTORY: Final = "incoming"
 """Name of the temporary data directory, inside the state directory, from which ``keystead init`` installs files."""
 RUNTIME_DIRECTORY: Final = Path("/run/keystead")
 DOMAIN_DIRECTORY: Final = STATE_DIRECTORY / "domain"
@@ -33,9 +33,9 @@ PASSWORD_FILE: Final = "pgpass"  # noqa: S105 - the name of a file
 """The PostgreSQL password file, in the directory of each service that uses the database."""
 OBJECT_STORE_CREDENTIALS_FILE: Final = "object-store"
 """File with the access key for the object store, in the directory of the storage service."""
-DEVICE_PIN_FILE: Final = "pin"
+HSM_PIN_FILE: Final = "pin"
 """File with the PIN of a hardware security module, in the directory of its device service."""
-DEVICE_DOMAIN_FILE: Final = "domain"
+HSM_SERVICE_DOMAIN_ID_FILE: Final = "domain"
 """File with the domain ID, in the directory of a device service."""
 CERTIFICATE_FILE: Final = CONFIGURATION_DIRECTORY / "tls.pem"
 CERTIFICATE_KEY_FILE: Final = STATE_DIRECTORY / service_names.CRYPTOGRAPHY / "tls.key"
@@ -60,7 +60,7 @@ IDENTITY_PORT: Final = 7690
 METRICS_PORT: Final = 9464
 
 
-class Layout(StrEnum):
+class DeploymentLayout(StrEnum):
     """The system that runs the services of a production host."""
 
     SYSTEMD = "systemd"
@@ -95,7 +95,7 @@ class UnixAccounts(msgspec.Struct, frozen=True):
             ) from None
 
 
-def read_accounts(root: Path) -> UnixAccounts:
+def read_unix_accounts(root: Path) -> UnixAccounts:
     """Return the Unix users and groups from ``etc/passwd`` and ``etc/group`` under the directory ``root``.
 
     Raises NotFoundError if a file cannot be read.
@@ -115,7 +115,7 @@ def _read_ids(file: Path) -> dict[str, int]:
     return {entry[0]: int(entry[2]) for entry in fields if len(entry) > 2 and entry[2].isdecimal()}  # noqa: PLR2004 - the format
 
 
-class OwnedDirectory(msgspec.Struct, frozen=True):
+class DirectoryOwnership(msgspec.Struct, frozen=True):
     """A directory with its owner, its mode, and the mode of its files."""
 
     path: Path
@@ -125,20 +125,20 @@ class OwnedDirectory(msgspec.Struct, frozen=True):
     file_mode: int = 0o600
 
 
-def describe_state_directory(service_name: str) -> OwnedDirectory:
+def describe_state_directory(service_name: str) -> DirectoryOwnership:
     """Return the path and owner of a service's directory, which only that service may read."""
     service = SERVICES[service_name.partition("-")[0]]
-    return OwnedDirectory(STATE_DIRECTORY / service_name, service.user, service.group)
+    return DirectoryOwnership(STATE_DIRECTORY / service_name, service.user, service.group)
 
 
-OWNED_DOMAIN_DIRECTORY: Final = OwnedDirectory(
+DOMAIN_DIRECTORY_OWNERSHIP: Final = DirectoryOwnership(
     DOMAIN_DIRECTORY, "keystead-coordinator", "keystead-to-domain", 0o2775, 0o644
 )
-OWNED_REPOSITORY_DIRECTORY: Final = OwnedDirectory(
+REPOSITORY_DIRECTORY_OWNERSHIP: Final = DirectoryOwnership(
     REPOSITORY_DIRECTORY, "keystead-coordinator", "keystead-to-repository", 0o2770, 0o660
 )
 
-OWNED_AUDIT_SOCKET_DIRECTORY: Final = OwnedDirectory(
+AUDIT_SOCKET_DIRECTORY_OWNERSHIP: Final = DirectoryOwnership(
     RUNTIME_DIRECTORY / service_names.AUDIT, "keystead-module", "keystead-to-audit", 0o2750
 )
 """Directory of the sockets on which modules serve their audit trails."""
@@ -277,7 +277,7 @@ def build_configurations(choices: ProductionSettings) -> dict[str, msgspec.Struc
     key_stores = [str(KEY_STORE_SERVICE_PUBLIC_KEY_FILE)] if choices.key_stores else []
     by_name: dict[str, msgspec.Struct] = {
         name: replace(
-            service_table.configure_module(name, _choose_root_slot(name, choices), choices, paths),
+            service_table.configure_module(name, _choose_root_secret_storage(name, choices), choices, paths),
             key_stores=key_stores,
         )
         for name in choices.modules
@@ -304,7 +304,7 @@ def build_configurations(choices: ProductionSettings) -> dict[str, msgspec.Struc
         )
     if choices.object_store is not None:
         by_name[service_names.STORAGE] = service_table.configure_storage(
-            _adapt_for_storage(choices),
+            _derive_storage_service_settings(choices),
             [replace(region, repository=choices.locate_repository(service_names.STORAGE))],
             paths,
             object_store=choices.object_store,
@@ -335,18 +335,18 @@ def build_configurations(choices: ProductionSettings) -> dict[str, msgspec.Struc
     )
     # Added last, so that device services are not in the list of the metrics exporter, which may not connect to them.
     return by_name | {
-        service_names.format_device_name(name): _configure_device(name, device)
+        service_names.format_device_service_name(name): _configure_device(name, device)
         for name, device in choices.devices.items()
     }
 
 
-def _choose_root_slot(module: str, choices: ProductionSettings) -> Literal["file", "memory", "pkcs11"]:
+def _choose_root_secret_storage(module: str, choices: ProductionSettings) -> Literal["file", "memory", "pkcs11"]:
     if module in choices.devices:
         return "pkcs11"
     return "memory" if choices.modules[module] else "file"
 
 
-def _adapt_for_storage(choices: ProductionSettings) -> ProductionSettings:
+def _derive_storage_service_settings(choices: ProductionSettings) -> ProductionSettings:
     """Return the settings for the storage service, which has its own port and its own copy of the TLS key."""
     key = STORAGE_CERTIFICATE_KEY_FILE if choices.tls_key == CERTIFICATE_KEY_FILE else choices.tls_key
     return replace(choices, port=STORAGE_PORT, tls_key=key)
@@ -384,10 +384,10 @@ def _configure_device(module: str, device: schema.HardwareSecurityModule) -> sch
 
     That service has its own copies of the HSM's PIN and of the domain ID.
     """
-    directory = STATE_DIRECTORY / service_names.format_device_name(module)
+    directory = STATE_DIRECTORY / service_names.format_device_service_name(module)
     return service_table.configure_device(
         module,
-        replace(device, pin_file=str(directory / DEVICE_PIN_FILE)),
-        directory / DEVICE_DOMAIN_FILE,
+        replace(device, pin_file=str(directory / HSM_PIN_FILE)),
+        directory / HSM_SERVICE_DOMAIN_ID_FILE,
         _PRODUCTION_LAYOUT_PATHS,
     )

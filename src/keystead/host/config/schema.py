@@ -12,20 +12,20 @@ from keystead.core.operations.quotas import MAX_KEYS_PER_ACCOUNT
 
 AUDIT_DIRECTORY: Final = "audit"
 """Name of the audit trail's directory, inside a module's directory."""
-IDENTITY_TRAIL_PREFIX: Final = "trail-"
+IAM_AUDIT_TRAIL_DIRECTORY_PREFIX: Final = "trail-"
 """Prefix of the directory of the authentication service's audit trail. Its operator ID follows."""
 DEFAULT_AUDIT_RETENTION_DAYS: Final = 30
 """How long archived audit files stay on the module's disk by default."""
-SLOT_NAME_FILE: Final = "slot-name"
+ROOT_SECRET_ID_FILE: Final = "slot-name"  # noqa: S105 - not a secret
 """File with the name under which other modules hold a module's in-memory root secret. The name is not secret."""
-SLOT_NAME_BYTES: Final = 16
+ROOT_SECRET_ID_BYTES: Final = 16
 KMIP_PORT: Final = 5696
 """The port that IANA has assigned to KMIP."""
 
 
 Name = Annotated[str, msgspec.Meta(pattern=r"\A[a-z0-9][a-z0-9._-]{0,63}\Z")]
 """The name of an operator or a service."""
-AUTHORITY_PATTERN: Final = r"\A(?:[A-Za-z0-9._-]{1,253}|\[[0-9A-Fa-f:.]{2,45}\])(?::[0-9]{1,5})?\Z"
+HOST_AND_PORT_PATTERN: Final = r"\A(?:[A-Za-z0-9._-]{1,253}|\[[0-9A-Fa-f:.]{2,45}\])(?::[0-9]{1,5})?\Z"
 """``HOST`` or ``HOST:PORT``, as in a URL."""
 
 T = TypeVar("T")
@@ -316,7 +316,7 @@ class IdentityConfiguration(_MonitoredConfiguration, frozen=True, forbid_unknown
     """Whether members of the process's group may connect to ``monitoring``; otherwise only its user may."""
     hosts: str = ""
     """TOML file with the other hosts of the domain, which ``keystead host`` writes; reloaded at runtime."""
-    names: SetByUp[list[Annotated[str, msgspec.Meta(pattern=AUTHORITY_PATTERN)]]] = []
+    names: SetByUp[list[Annotated[str, msgspec.Meta(pattern=HOST_AND_PORT_PATTERN)]]] = []
     """Each ``HOST`` or ``HOST:PORT`` in clients' URLs. Requests signed for others are rejected; empty accepts all."""
 
 

@@ -133,11 +133,11 @@ def configure_module(
         name=name,
         directory=str(paths.state / name),
         listen=paths.address(name),
-        pin=str(paths.state / service_names.locate_domain_pin(name)),
+        pin=str(paths.state / service_names.locate_pinned_domain_id_file(name)),
         strict=paths.has_separate_users and settings.strict,
         group_may_connect=paths.has_separate_users,
         root_slot=root_slot,
-        device=paths.address(service_names.format_device_name(name)) if root_slot == "pkcs11" else "",
+        device=paths.address(service_names.format_device_service_name(name)) if root_slot == "pkcs11" else "",
         keeper=f"unix:{paths.keeper_socket(name)}",
         keepers=str(paths.keeper_socket("module-*")) if root_slot == "memory" else "",
         attestation_roots=list(map(str, settings.attestation_roots)),
@@ -163,7 +163,7 @@ def configure_device(
     module: str, hsm: config_schema.HardwareSecurityModule, domain_file: Path, paths: LayoutPaths
 ) -> config_schema.DeviceConfiguration:
     """Return the configuration of the device service, which accesses an HSM on behalf of a security module."""
-    name = service_names.format_device_name(module)
+    name = service_names.format_device_service_name(module)
     return config_schema.DeviceConfiguration(
         library=hsm.library,
         token=hsm.token,

@@ -30,7 +30,7 @@ from keystead.host.plan import ProcessSpec, StartupPlan
 from keystead.host.system import HostDisk
 from keystead.host.terminal import try_print_message
 
-_PARTNERS_FILE: Final = RUN_DIRECTORY / "partners.toml"
+_OTHER_REGION_DOMAINS_FILE: Final = RUN_DIRECTORY / "partners.toml"
 """Lists the domains of the host's other regions, for a region's modules."""
 _SUPERVISED_LAYOUT_PATHS: Final = service_table.LayoutPaths(
     state=Path(),
@@ -46,7 +46,7 @@ _SUPERVISED_LAYOUT_PATHS: Final = service_table.LayoutPaths(
         service_names.CRYPTOGRAPHY
     ),  # older domains list no separate key for it
     object_store_credentials=OBJECT_STORE_KEY_FILE,
-    partners=str(_PARTNERS_FILE),
+    partners=str(_OTHER_REGION_DOMAINS_FILE),
 )
 """All paths are relative to a region's directory, which is the working directory of its services."""
 
@@ -88,7 +88,7 @@ def prepare_module(name: str, plan: StartupPlan, location: RegionDirectory) -> t
 
     If the module uses an HSM, the service that accesses the HSM comes first.
     """
-    root_slot = service_names.detect_root_slot(location.directory / name)
+    root_slot = service_names.detect_root_secret_storage(location.directory / name)
     module = _prepare_process(
         name,
         service_names.MODULE,
@@ -102,9 +102,11 @@ def prepare_device(module: str, location: RegionDirectory) -> ProcessSpec:
     """Write the configuration of the service that accesses a security module's HSM, and return the process to start."""
     device = load(location.directory / module / service_names.HSM_CONFIG_FILE, schema.HardwareSecurityModule)
     configuration = service_table.configure_device(
-        module, device, service_names.locate_domain_pin(module), _SUPERVISED_LAYOUT_PATHS
+        module, device, service_names.locate_pinned_domain_id_file(module), _SUPERVISED_LAYOUT_PATHS
     )
-    return _prepare_process(service_names.format_device_name(module), service_names.DEVICE, configuration, location)
+    return _prepare_process(
+        service_names.format_device_service_name(module), service_names.DEVICE, configuration, location
+    )
 
 
 def write_partner_domains_file(regions: Sequence[RegionSpec]) -> None:
@@ -119,7 +121,7 @@ def write_partner_domains_file(regions: Sequence[RegionSpec]) -> None:
             if other is not region
         ]
         HostDisk(directory / RUN_DIRECTORY).write(
-            _PARTNERS_FILE.name, dump(schema.PartnersConfiguration(partners)).encode()
+            _OTHER_REGION_DOMAINS_FILE.name, dump(schema.PartnersConfiguration(partners)).encode()
         )
 
 

@@ -11,7 +11,7 @@ import msgspec
 from keystead.core.audit import archiving
 from keystead.core.audit.reading import AuditEntry, TrailReader, read_header
 from keystead.core.encoding import StrictCodec
-from keystead.core.metrics import AUDIT_TRAIL_MISSING_PARTS, Sample
+from keystead.core.metrics import UNARCHIVED_AUDIT_FILES_METRIC, Sample
 from keystead.core.ports import Disk, Network
 from keystead.errors import FormatError, PeerUnavailable, Refusal, TrailBroken
 from keystead.primitives.digest import sha256
@@ -82,7 +82,7 @@ class ArchivedTrail:
     def read(self, part: int) -> bytes | None:
         """Return an archived audit file, or None if the archive does not have it. Blocks."""
         for trail in reversed(self._trails):
-            if self._archive.has_part(trail, part):
+            if self._archive.has_audit_file(trail, part):
                 return self._archive.read(trail, part)
         return None
 
@@ -103,7 +103,7 @@ class ArchivedTrail:
     def _begin_trail(self, module: bytes) -> None:
         """Choose the name of a new trail in the archive."""
         self._trails = _select_module_trails(module, self._archive.list_trails())
-        if self._trails and not self._archive.list_parts(self._trails[-1]):
+        if self._trails and not self._archive.list_audit_file_numbers(self._trails[-1]):
             return  # an interruption left it empty
         self._trails.append(choose_next_trail_name(module, self._trails))
         if len(self._trails) > 1:
@@ -119,7 +119,7 @@ class ArchivedTrail:
         """Find where archiving left off: the archived trail that matches the module's files, and its last file."""
         trails = _select_module_trails(status.module, await asyncio.to_thread(self._archive.list_trails))
         for count in range(len(trails), 0, -1):
-            parts = await asyncio.to_thread(self._archive.list_parts, trails[count - 1], status.first - 1)
+            parts = await asyncio.to_thread(self._archive.list_audit_file_numbers, trails[count - 1], status.first - 1)
             if parts and parts[-1] <= status.last:
                 on_disk = await self._source.read(max(parts[-1], status.first))
                 archived = await asyncio.to_thread(self._archive.read, trails[count - 1], parts[-1])
@@ -175,7 +175,7 @@ class AuditFileCleanup:
         """Verify the oldest audit files in every archive, and let the module delete those past its retention limit."""
         while status.due and self._copies and min(copy.last_archived_part for copy in self._copies) >= status.first:
             part = status.first
-            digests = {(await asyncio.to_thread(_read_back_digest, copy, part)) for copy in self._copies}
+            digests = {(await asyncio.to_thread(_read_archived_file_digest, copy, part)) for copy in self._copies}
             if len(digests) > 1:
                 raise TrailBroken(f"the archives have different versions of audit file {part}")
             acknowledgement = archiving.ArchiveAcknowledgement(1, status.module, part, digests.pop())
@@ -188,7 +188,7 @@ def _count_undelivered_files(status: archiving.TrailStatus, last: int) -> int:
     return max(status.last - max(last, status.first - 1), 0)
 
 
-def _read_back_digest(copy: ArchivedTrail, part: int) -> bytes:
+def _read_archived_file_digest(copy: ArchivedTrail, part: int) -> bytes:
     """Read back and verify an archived audit file, and return the digest of its last block; raises TrailBroken."""
     archived = copy.read(part)
     _, reader = (b"", None) if archived is None else _verify_audit_file(TrailReader(), archived)
@@ -291,7 +291,7 @@ class Archiver:
     def collect_samples(self) -> Iterator[Sample]:
         """Return metric samples of how many audit files each destination lacks."""
         for name in dict.fromkeys(destination.name for destination in self._destinations):
-            yield AUDIT_TRAIL_MISSING_PARTS.sample(
+            yield UNARCHIVED_AUDIT_FILES_METRIC.sample(
                 sum(destination.missing_count for destination in self._destinations if destination.name == name), name
             )
 

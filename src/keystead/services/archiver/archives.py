@@ -11,7 +11,7 @@ from keystead.core.ports import Disk
 from keystead.errors import TrailBroken
 
 _TRAIL_NAME_PATTERN: Final = re.compile(r"([0-9a-f]{32})(?:-([1-9][0-9]{0,8}))?")
-_PART_NAME_PATTERN: Final = re.compile(r"([0-9]{1,16})\.log")
+_AUDIT_FILE_NAME_PATTERN: Final = re.compile(r"([0-9]{1,16})\.log")
 
 
 class Archive(Protocol):
@@ -23,10 +23,10 @@ class Archive(Protocol):
     def list_trails(self) -> list[str]:
         """Return the names of all audit trails. Each module's trails are in the order in which they began."""
 
-    def list_parts(self, trail: str, first: int = 0) -> list[int]:
+    def list_audit_file_numbers(self, trail: str, first: int = 0) -> list[int]:
         """Return the numbers of a trail's audit files in ascending order, starting at ``first``."""
 
-    def has_part(self, trail: str, part: int) -> bool:
+    def has_audit_file(self, trail: str, part: int) -> bool:
         """Return whether the archive has an audit file."""
 
     def read(self, trail: str, part: int, size: int = -1) -> bytes:
@@ -49,27 +49,27 @@ class DirectoryArchive:
         """Return the names of all audit trails."""
         return select_trail_names(path.name for path in self._directory.iterdir())
 
-    def list_parts(self, trail: str, first: int = 0) -> list[int]:
+    def list_audit_file_numbers(self, trail: str, first: int = 0) -> list[int]:
         """Return the numbers of a trail's audit files in ascending order, starting at ``first``."""
         return parse_audit_file_numbers((path.name for path in (self._directory / trail).iterdir()), first)
 
-    def has_part(self, trail: str, part: int) -> bool:
+    def has_audit_file(self, trail: str, part: int) -> bool:
         """Return whether the archive has an audit file."""
         self._require_mounted()
-        return (self._directory / trail / format_part_name(part)).exists()
+        return (self._directory / trail / format_audit_file_name(part)).exists()
 
     def read(self, trail: str, part: int, size: int = -1) -> bytes:
         """Return an audit file, or only its first ``size`` bytes."""
-        with (self._directory / trail / format_part_name(part)).open("rb") as file:
+        with (self._directory / trail / format_audit_file_name(part)).open("rb") as file:
             return file.read(size)
 
     def store(self, trail: str, part: int, content: bytes) -> None:
         """Store an audit file durably; raises TrailBroken if a different file has this number."""
         self._require_mounted()
         disk = self._disk(self._directory / trail)
-        existing = disk.read(format_part_name(part))
+        existing = disk.read(format_audit_file_name(part))
         if existing is None:
-            disk.write(format_part_name(part), content)
+            disk.write(format_audit_file_name(part), content)
         else:
             require_same_content(existing, content, trail, part)
 
@@ -79,7 +79,7 @@ class DirectoryArchive:
             raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT), self.name)
 
 
-def format_part_name(part: int) -> str:
+def format_audit_file_name(part: int) -> str:
     """Return the name of an audit file. Names sort in the same order as numbers."""
     return f"{part:010}.log"
 
@@ -92,7 +92,7 @@ def select_trail_names(names: Iterable[str]) -> list[str]:
 
 def parse_audit_file_numbers(names: Iterable[str], first: int) -> list[int]:
     """Return the numbers in these audit file names in ascending order, starting at ``first``."""
-    numbers = (int(match[1]) for match in map(_PART_NAME_PATTERN.fullmatch, names) if match)
+    numbers = (int(match[1]) for match in map(_AUDIT_FILE_NAME_PATTERN.fullmatch, names) if match)
     return sorted(number for number in numbers if number >= first)
 
 

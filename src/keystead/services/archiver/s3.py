@@ -42,14 +42,14 @@ class BucketArchive:
             directory.removeprefix(self._prefix).rstrip("/") for directory in directories
         )
 
-    def list_parts(self, trail: str, first: int = 0) -> list[int]:
+    def list_audit_file_numbers(self, trail: str, first: int = 0) -> list[int]:
         """Return the numbers of a trail's audit files in ascending order, starting at ``first``."""
         directory = f"{self._prefix}{trail}/"
-        after = directory + archives.format_part_name(first - 1) if first > 0 else directory
+        after = directory + archives.format_audit_file_name(first - 1) if first > 0 else directory
         names = (entry["Key"] for page in self._list_pages(directory, after) for entry in page.get("Contents", ()))
         return archives.parse_audit_file_numbers((name.removeprefix(directory) for name in names), first)
 
-    def has_part(self, trail: str, part: int) -> bool:
+    def has_audit_file(self, trail: str, part: int) -> bool:
         """Return whether the archive has an audit file."""
         try:
             with _translate_errors():
@@ -78,7 +78,7 @@ class BucketArchive:
             archives.require_same_content(self.read(trail, part), content, trail, part)
 
     def _make_object_key(self, trail: str, part: int) -> str:
-        return f"{self._prefix}{trail}/{archives.format_part_name(part)}"
+        return f"{self._prefix}{trail}/{archives.format_audit_file_name(part)}"
 
     def _list_pages(self, prefix: str, after: str = "") -> Iterator[dict[str, list[dict[str, str]]]]:
         pages = self._client.get_paginator("list_objects_v2")

@@ -21,10 +21,10 @@ from keystead.core.audit.identity_events import (
 from keystead.core.audit.writing import MultiProcessAuditTrail, ServiceSigner
 from keystead.core.domain.state import derive_operator_id
 from keystead.core.identities.differences import describe_differences
-from keystead.core.identities.entry_fields import stamp_new_version
+from keystead.core.identities.entry_fields import record_change_in_history
 from keystead.core.identities.history import HISTORY_FORMAT_LEVEL
-from keystead.core.identities.store import AuditTrailPosition, IdentityStore, set_trail_end
-from keystead.core.ports import AppendOnlyLog, Clock, LockedDisk, LogUsage
+from keystead.core.identities.store import AuditTrailPosition, IdentityStore, set_audit_trail_position
+from keystead.core.ports import AppendOnlyLog, Clock, LockableDirectory, LogDiskUsage
 from keystead.errors import NeedsHigherLevel, NotWrittenDown, OperatorError
 from keystead.primitives.digest import sha256
 from keystead.primitives.openssh import OperatorKey
@@ -50,12 +50,12 @@ def _compute_required_free_bytes(event: IdentityAuditEvent, disk_size: int) -> f
     return reserve / 2 if not event.code and event.standing.action.startswith(_REVOKING_ACTIONS) else reserve
 
 
-class IdentityTrail:
+class IdentityAuditTrail:
     """Writes the identity audit trail. Any thread may use it."""
 
     def __init__(
         self,
-        lock: Callable[[], LockedDisk],
+        lock: Callable[[], LockableDirectory],
         log: AppendOnlyLog,
         key: OperatorKey,
         clock: Clock,
@@ -75,7 +75,7 @@ class IdentityTrail:
     def record(self, *events: IdentityAuditEvent) -> None:
         """Write and sign events durably; raises NotWrittenDown, also if only reserved disk space is left for them."""
         with self._lock_and_catch_up() as trail:
-            usage = self._log.usage()
+            usage = self._log.get_disk_usage()
             if any(usage.free < _compute_required_free_bytes(event, usage.disk) for event in events):
                 raise NotWrittenDown(
                     f"the disk is almost full: its last {usage.free} free bytes are reserved for revoking access"
@@ -99,7 +99,7 @@ class IdentityTrail:
                     "Keystead 0.3 cannot read KMIP client certificates. Run keystead upgrade finish first."
                 )
             return after
-        return stamp_new_version(before, after, self.operator, self._clock.now())
+        return record_change_in_history(before, after, self.operator, self._clock.now())
 
     def read_end(self) -> AuditTrailPosition | None:
         """Return the audit trail's current position; None if it is empty.
@@ -124,19 +124,23 @@ class IdentityTrail:
 
 
 @contextmanager
-def _lock_directory(disk: LockedDisk, *, patient: bool) -> Iterator[None]:
-    disk.hold(wait=patient)
+def _lock_directory(disk: LockableDirectory, *, patient: bool) -> Iterator[None]:
+    disk.lock(wait=patient)
     try:
         yield
     finally:
-        disk.release()
+        disk.unlock()
 
 
-class ArchivedIdentityTrail(MultiProcessAuditTrail):
+class IdentityTrailArchiverView(MultiProcessAuditTrail):
     """The archiver's view of the trail. It has its own file handles, because the writer runs on other threads."""
 
     def __init__(
-        self, lock: Callable[[], LockedDisk], log: AppendOnlyLog, key: OperatorKey, is_supported: Callable[[], bool]
+        self,
+        lock: Callable[[], LockableDirectory],
+        log: AppendOnlyLog,
+        key: OperatorKey,
+        is_supported: Callable[[], bool],
     ) -> None:
         """``is_supported`` returns whether all archive readers support this trail. Until then, it appears empty."""
         super().__init__(log, ServiceSigner(key))
@@ -144,13 +148,13 @@ class ArchivedIdentityTrail(MultiProcessAuditTrail):
         self._is_supported = is_supported
 
     @property
-    def finished(self) -> int:
+    def last_finished_file_number(self) -> int:
         """The number of the last completed audit file; 0 if there is none."""
-        return super().finished if self._is_supported() else 0
+        return super().last_finished_file_number if self._is_supported() else 0
 
-    def usage(self) -> LogUsage:
+    def get_disk_usage(self) -> LogDiskUsage:
         """Return the oldest audit file's number, and the used and free disk space."""
-        usage = super().usage()
+        usage = super().get_disk_usage()
         return usage if self._is_supported() else usage._replace(oldest=0)
 
     def rotate_file_if_older(self, moment: int) -> None:
@@ -162,10 +166,10 @@ class ArchivedIdentityTrail(MultiProcessAuditTrail):
             super().rotate_file_if_older(moment)
 
 
-class TrailQueue:
+class AuditEventQueue:
     """Writes the audit events of one event loop. Events that arrive during a write are batched into one block."""
 
-    def __init__(self, trail: IdentityTrail) -> None:
+    def __init__(self, trail: IdentityAuditTrail) -> None:
         """Use this trail."""
         self.trail: Final = trail
         self.operator: Final = trail.operator
@@ -191,14 +195,16 @@ class TrailQueue:
 class ChangeRecorder:
     """Writes the audit event for a change of the identity store, before the change is stored."""
 
-    def __init__(self, trail: IdentityTrail, event: IdentityAuditEvent) -> None:
+    def __init__(self, trail: IdentityAuditTrail, event: IdentityAuditEvent) -> None:
         """``event`` identifies the caller. The affected resources are derived from the change itself."""
         self._trail = trail
         self._event = event
 
     def finalize_version(self, before: IdentityStore, after: IdentityStore) -> IdentityStore:
         """Add the change history and the audit trail's current position to an identity store before it is written."""
-        return set_trail_end(self._trail.add_to_history(before, after), self._trail.operator, self._trail.read_end())
+        return set_audit_trail_position(
+            self._trail.add_to_history(before, after), self._trail.operator, self._trail.read_end()
+        )
 
     def record_merge(self, merge: PendingMerge) -> None:
         """Record a merge with another host's identity store as an event of this service, if the trail is writable.

@@ -18,11 +18,11 @@ from keystead.core.protocols.authentication import (
     KmipRequest,
 )
 from keystead.core.protocols.aws_json.kmip import KMIP_OPERATIONS
-from keystead.core.protocols.aws_json.model import DEFAULT_KEY_OPERATIONS, get_operation_name
+from keystead.core.protocols.aws_json.model import OPERATIONS_WITH_DEFAULT_KEY, get_operation_name
 from keystead.core.protocols.proof import (
     PROOF_LIFETIME_MS,
     VIA_SERVICE_CONDITION_KEY,
-    ProofIssuer,
+    AuthenticationProofIssuer,
     SharedClaims,
     decode_shared_claims,
     encode_shared_claims,
@@ -31,7 +31,7 @@ from keystead.core.protocols.sigv4.authorization import ALGORITHM, Authorization
 from keystead.core.protocols.sigv4.canonical import derive_signing_key
 from keystead.core.protocols.sigv4.client_signature import CLIENT_SIGNATURE_CODEC, extract_client_signature
 from keystead.core.protocols.sigv4.verification import (
-    STS,
+    STS_SIGNING_NAME,
     RequestTemplateCache,
     UnverifiedRequest,
     parse_signed_request,
@@ -58,17 +58,17 @@ UNAVAILABLE_VERDICT: Final = DenialVerdict(
 """The response to every request while no security module of the request's region can be reached."""
 
 
-class Voucher(msgspec.Struct, frozen=True):
+class AuthenticationProofKey(msgspec.Struct, frozen=True):
     """The means to prove authenticated requests to one region's modules: a MAC key and this service's session token."""
 
-    prover: ProofIssuer
+    prover: AuthenticationProofIssuer
     token: bytes
     """This service's encrypted session token, from which the region's modules derive the MAC key of the proofs."""
     index: int
     """The position of the token among those of all regions."""
 
 
-class ProofContext(msgspec.Struct, frozen=True, gc=False):
+class AuthenticatedRequestProperties(msgspec.Struct, frozen=True, gc=False):
     """The properties of a request that its proof states, and that typically repeat across a client's requests.
 
     Part of the key under which the encoded claims are cached.
@@ -160,7 +160,11 @@ class Authenticator:
         """Number of requests since startup, by result: ``AUTHENTIC_VERDICT`` or the error code."""
 
     def authenticate(
-        self, request: AuthenticationRequest, audience: OperatorId, vouchers: Mapping[str, Voucher], now: int
+        self,
+        request: AuthenticationRequest,
+        audience: OperatorId,
+        vouchers: Mapping[str, AuthenticationProofKey],
+        now: int,
     ) -> AuthenticatedVerdict | DenialVerdict:
         """Verify a request's signature; return a denial, or a MAC that proves the caller's identity.
 
@@ -171,7 +175,7 @@ class Authenticator:
             claim = parse_signed_request(request, self._templates, now)
             credential = self.signature_verifier.verify_request(claim, now)
             shared_claims = _encode_shared_claims(
-                credential.holder, _build_proof_context(claim, credential, request, audience, now)
+                credential.holder, _collect_request_properties(claim, credential, request, audience, now)
             )
             if request.named_principals:
                 existing = self.credentials.find_existing_principals(request.named_principals)
@@ -194,13 +198,13 @@ class Authenticator:
         ):  # only KMS requests, which modules verify, need the signature
             signature = CLIENT_SIGNATURE_CODEC.encode(extract_client_signature(claim, credential.public))
         request_id = self._request_ids.generate()
-        proof = voucher.prover.prove(
+        proof = voucher.prover.issue_proof(
             shared_claims, request_id, claim.body_digest, now, now + PROOF_LIFETIME_MS, signature
         )
         return AuthenticatedVerdict(proof, voucher.index, credential.holder.account, Region(region))
 
     def authenticate_kmip_client(
-        self, request: KmipRequest, audience: OperatorId, vouchers: Mapping[str, Voucher], now: int
+        self, request: KmipRequest, audience: OperatorId, vouchers: Mapping[str, AuthenticationProofKey], now: int
     ) -> AuthenticatedVerdict | DenialVerdict:
         """Authenticate a KMIP request by its client certificate; return a denial, or a proof of the user's identity.
 
@@ -216,7 +220,7 @@ class Authenticator:
         voucher = vouchers.get(request.region)
         if voucher is None:
             return UNAVAILABLE_VERDICT
-        context = ProofContext(
+        context = AuthenticatedRequestProperties(
             region=request.region,
             target=request.action.encode(),
             audience=audience,
@@ -228,15 +232,15 @@ class Authenticator:
             via_service=KMIP_VIA_SERVICE,
         )
         claims, request_id = _encode_shared_claims(holder, context), self._request_ids.generate()
-        proof = voucher.prover.prove(claims, request_id, request.body_digest, now, now + PROOF_LIFETIME_MS)
+        proof = voucher.prover.issue_proof(claims, request_id, request.body_digest, now, now + PROOF_LIFETIME_MS)
         return AuthenticatedVerdict(proof, voucher.index, holder.account, Region(request.region))
 
 
-def _build_proof_context(
+def _collect_request_properties(
     claim: UnverifiedRequest, credential: Credential, request: AuthenticationRequest, audience: OperatorId, now: int
-) -> ProofContext:
+) -> AuthenticatedRequestProperties:
     mfa_time = credential.mfa_time
-    return ProofContext(
+    return AuthenticatedRequestProperties(
         claim.template.authorization.region,
         claim.target,
         audience,
@@ -259,9 +263,11 @@ def build_connection_conditions(source: str, agent: bytes | None, *, secure: boo
 
 
 @lru_cache(_MAX_CACHED_CLAIMS)
-def _encode_shared_claims(holder: AccessKeyHolder, proof_context: ProofContext) -> bytes:
+def _encode_shared_claims(holder: AccessKeyHolder, proof_context: AuthenticatedRequestProperties) -> bytes:
     """Encode the facts about a caller and its connection that repeat across requests, for the security modules."""
-    action = STS if proof_context.target is None else get_operation_name(proof_context.target.decode("latin-1"))
+    action = (
+        STS_SIGNING_NAME if proof_context.target is None else get_operation_name(proof_context.target.decode("latin-1"))
+    )
     if not action:
         raise ServiceError("UnknownOperationException")
     context = {
@@ -283,6 +289,6 @@ def _encode_shared_claims(holder: AccessKeyHolder, proof_context: ProofContext) 
             attached=holder.attached,
             other_region=proof_context.other_region,
             account_policies=holder.account_policies,
-            default_key=holder.default_key if action in DEFAULT_KEY_OPERATIONS else "",
+            default_key=holder.default_key if action in OPERATIONS_WITH_DEFAULT_KEY else "",
         )
     )

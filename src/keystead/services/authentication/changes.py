@@ -6,7 +6,7 @@ from contextlib import contextmanager
 from functools import partial
 from typing import Final
 
-from keystead.core.ports import LockedDisk, Randomness
+from keystead.core.ports import LockableDirectory, Randomness
 from keystead.errors import ConflictError
 from keystead.persistence.engine import open_database_context
 from keystead.persistence.sealed_file import MAX_GENERATION, SealedFile
@@ -21,7 +21,7 @@ _CONFLICT_ERROR_CODE: Final = "ConcurrentModification"
 
 @contextmanager
 def lock_for_change(
-    disk: LockedDisk,
+    disk: LockableDirectory,
     randomness: Randomness,
     database: str,
     recorder: ChangeRecorder,
@@ -34,7 +34,7 @@ def lock_for_change(
     ConflictError is raised and nothing changes. Also raises NotWrittenDown, RepositoryError and Refusal. Must not run
     on an event loop.
     """
-    disk.hold(wait=True)
+    disk.lock(wait=True)
     try:
         credentials = CredentialStore(disk, randomness, cache)
         if database:
@@ -46,29 +46,29 @@ def lock_for_change(
         credentials.file.destroy_old_key()
         yield credentials
     finally:
-        disk.release()
+        disk.unlock()
 
 
 @contextmanager
-def lock_for_reinstating(
-    disk: LockedDisk, randomness: Randomness, database: str, recorder: ChangeRecorder
+def lock_for_restoring_old_version(
+    disk: LockableDirectory, randomness: Randomness, database: str, recorder: ChangeRecorder
 ) -> Iterator[tuple[CredentialStore, int]]:
     """Lock the identity store without synchronizing it; yield it with the version number (generation) in the database.
 
     A version that is stored inside the ``with`` block with a higher generation replaces the one in the database, even
     if this host cannot decrypt that one. Raises RepositoryError. Must not run on an event loop.
     """
-    disk.hold(wait=True)
+    disk.lock(wait=True)
     try:
         credentials = CredentialStore(disk, randomness)
         shared_generation = 0
         if database:
-            shared_generation = asyncio.run(_read_shared_generation(database, credentials.file))
+            shared_generation = asyncio.run(_read_store_version_from_database(database, credentials.file))
         publish = partial(_publish, database, credentials.file, force=True) if database else _skip_publishing
         _install_change_hooks(credentials, recorder, publish)
         yield credentials, shared_generation
     finally:
-        disk.release()
+        disk.unlock()
 
 
 def _install_change_hooks(
@@ -84,7 +84,7 @@ def _install_change_hooks(
             recorder.record_failure(_CONFLICT_ERROR_CODE)
             raise
 
-    credentials.set_finalizer(lambda stored: recorder.finalize_version(credentials.current, stored))
+    credentials.set_before_write_hook(lambda stored: recorder.finalize_version(credentials.current, stored))
     credentials.file.publish = audit_and_publish
 
 
@@ -92,7 +92,7 @@ def _skip_publishing(_sealed: bytes, _generation: int) -> None:
     """Do nothing, because this host does not share its identity store."""
 
 
-async def _read_shared_generation(url: str, file: SealedFile) -> int:
+async def _read_store_version_from_database(url: str, file: SealedFile) -> int:
     """Return the identity store's version counter in the database, or 0 if it is implausibly close to its maximum."""
     async with open_database_context(url) as database:
         claimed = file.parse_generation(await fetch_sealed_store(database, IDENTITY_STORE_NAME))

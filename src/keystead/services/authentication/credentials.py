@@ -11,7 +11,12 @@ from msgspec.structs import replace
 from keystead.core.identities.principals import AccessKey, Identities, Identity, add_access_key, put_identity
 from keystead.core.identities.revocations import add_revocation, revoke_old_sessions_on_reactivation
 from keystead.core.identities.session import StsSession
-from keystead.core.identities.store import IdentityStore, SealingKeyHolders, SealingKeyPurpose, needs_new_session_key
+from keystead.core.identities.store import (
+    IdentityStore,
+    SealingKeyPurpose,
+    ServicesWithSealingKeys,
+    needs_new_session_key,
+)
 from keystead.core.identities.store_index import StoreIndex
 from keystead.core.ports import Disk, Randomness
 from keystead.errors import FormatError, SealError
@@ -117,19 +122,19 @@ class CredentialStore(CredentialReader):
         return self._snapshot.index
 
     @property
-    def without_secrets(self) -> IdentityStore:
+    def store_without_secrets(self) -> IdentityStore:
         """The loaded version of the store, without secret access keys."""
         return self._snapshot.index.stored
 
     @property
-    def without_identities(self) -> IdentityStore:
+    def store_without_identities(self) -> IdentityStore:
         """The loaded store without its users and roles: encryption keys, identity providers and the other fields."""
         return self._snapshot.without_identities
 
     @property
-    def has_own_keys(self) -> bool:
+    def has_rotatable_keys(self) -> bool:
         """Whether the store has the newer format, which contains its encryption keys and lists who has them."""
-        return self.file.is_keyed(self._snapshot.sealed)
+        return self.file.uses_key_id_format(self._snapshot.sealed)
 
     def open_sealed(self, sealed: bytes, key: Secret | None = None) -> IdentityStore:
         """Decrypt and decode an encrypted identity store; raises FormatError, SealError.
@@ -144,13 +149,13 @@ class CredentialStore(CredentialReader):
         """Encrypt an identity store under the current key or a new one, without writing it to disk."""
         return self._store_file.seal(stored, generation, new_key)
 
-    def set_finalizer(self, finalize: Callable[[IdentityStore], IdentityStore]) -> None:
+    def set_before_write_hook(self, finalize: Callable[[IdentityStore], IdentityStore]) -> None:
         """Set a function that adds the history and the audit trail's position to each version before it is stored."""
         self._store_file.finalize = finalize
 
-    def read_key_holders(self, sealed: bytes) -> SealingKeyHolders | None:
+    def read_key_holders(self, sealed: bytes) -> ServicesWithSealingKeys | None:
         """Return the services that an encrypted store lists as having its keys; None if its format has no such list."""
-        return self.open_sealed(sealed).holders if self.file.is_keyed(sealed) else None
+        return self.open_sealed(sealed).holders if self.file.uses_key_id_format(sealed) else None
 
     @property
     def file(self) -> SealedFile:
@@ -189,7 +194,7 @@ class CredentialStore(CredentialReader):
         self._store_file.replace_keys(self.current, purposes, now, revoke_sessions=revoke_sessions)
         self._load_if_changed()
 
-    def store_key_state(self, keys: IdentityStore, now: int, *, replace_all: bool) -> None:
+    def store_key_metadata(self, keys: IdentityStore, now: int, *, replace_all: bool) -> None:
         """Store all fields of the identity store ``keys`` except its identities, which stay as they are.
 
         If ``replace_all`` is set, all sealing keys are replaced. A session key that is due is rotated in any case.
@@ -211,7 +216,7 @@ class CredentialStore(CredentialReader):
         stored = self.current
         self.store(replace(stored, ended=add_revocation(stored.ended, name, before, now)))
 
-    def reinstate(self, older: IdentityStore, after: int, now: int) -> None:
+    def restore_old_version(self, older: IdentityStore, after: int, now: int) -> None:
         """Durably restore the identities and policies of an older version of the identity store.
 
         They are written as a new version, with new encryption keys and a version number above ``after``.
@@ -279,7 +284,7 @@ class CredentialStore(CredentialReader):
 
     def create_session_token(self, session: StsSession) -> str:
         """Encrypt a session into its session token. The service itself stores nothing about a session."""
-        return seal_session(session, self.without_identities.session_keys, self._randomness)
+        return seal_session(session, self.store_without_identities.session_keys, self._randomness)
 
     def _check_for_change(self, searched: CredentialSnapshot) -> bool:
         """Return whether the identity store has changed on disk.

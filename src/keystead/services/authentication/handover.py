@@ -7,7 +7,7 @@ from collections.abc import Callable, Collection
 from typing import Protocol
 
 from keystead.core.domain.state import DomainState, Permission
-from keystead.core.identities.store import SEALING_KEYS_CODEC, IdentityStore, SealingKeyHolders
+from keystead.core.identities.store import SEALING_KEYS_CODEC, IdentityStore, ServicesWithSealingKeys
 from keystead.core.protocols import authentication
 from keystead.errors import NotPermitted, UnknownOperator
 from keystead.identifiers import OperatorId
@@ -26,10 +26,10 @@ class LocalIdentityStore(Protocol):
         """The encrypted file of the identity store."""
 
     @property
-    def without_identities(self) -> IdentityStore:
+    def store_without_identities(self) -> IdentityStore:
         """All fields of the store except the identities."""
 
-    def read_key_holders(self, sealed: bytes) -> SealingKeyHolders | None:
+    def read_key_holders(self, sealed: bytes) -> ServicesWithSealingKeys | None:
         """Return the services that an encrypted store lists as having its keys; None if its format has no such list."""
 
 
@@ -55,8 +55,8 @@ class IdentityStorePeerHandler:
         self._key_stores = frozenset(key_stores)
 
     def respond_with_store_key(
-        self, request: authentication.SealingKeyRequest, challenge: bytes
-    ) -> authentication.SealingKeyResponse:
+        self, request: authentication.IdentityStoreKeyRequest, challenge: bytes
+    ) -> authentication.IdentityStoreKeyResponse:
         """Send the identity store's key to a peer that runs version 0.2, while the store has the legacy format.
 
         Raises SessionError, SignatureError, or NotPermitted once the store has a newer format.
@@ -64,10 +64,10 @@ class IdentityStorePeerHandler:
         signed = challenge + request.recipient
         self._authenticate_peer(request.operator, Label.REGISTER_KEY_REQUEST, signed, request.signature)
         file = self._store.file
-        if file.is_keyed(file.sealed):
+        if file.uses_key_id_format(file.sealed):
             raise NotPermitted("the identity store has a format that version 0.2 cannot read")
         key = file.key
-        return authentication.SealingKeyResponse(seal_to(request.recipient, Label.REGISTER_KEY.value, key.view))
+        return authentication.IdentityStoreKeyResponse(seal_to(request.recipient, Label.REGISTER_KEY.value, key.view))
 
     def respond_with_store(
         self, request: authentication.IdentityStoreUpdateRequest, challenge: bytes
@@ -85,15 +85,15 @@ class IdentityStorePeerHandler:
         if sealed is not None and self._is_store_needed(sealed, request):
             sealed_store = sealed
             if derive_key_id(current) != request.key_id:
-                self._require_holder(request.operator, sealed)
+                self._require_authorized_for_store_key(request.operator, sealed)
                 key = seal_to(request.recipient, Label.REGISTER_KEY.value, current.view)
         unsigned = authentication.IdentityStoreResponse(self._operator, sealed_store, key)
         signature = self._key.sign_ed25519(Label.NEWEST_REGISTER, unsigned.encode_signed_content(request.nonce))
         return authentication.IdentityStoreResponse(self._operator, sealed_store, key, signature)
 
-    def respond_with_key_store_keys(
-        self, request: authentication.RegistrySealingKeysRequest, challenge: bytes
-    ) -> authentication.RegistrySealingKeysResponse:
+    def respond_with_registry_keys(
+        self, request: authentication.KeyStoreRegistryKeysRequest, challenge: bytes
+    ) -> authentication.KeyStoreRegistryKeysResponse:
         """Return the keys that encrypt the list of custom key stores, for a key store service of this host.
 
         Raises SignatureError, or NotPermitted for an unknown service.
@@ -102,16 +102,16 @@ class IdentityStorePeerHandler:
             raise NotPermitted("the requester is not a key store service of this host")
         signed = challenge + request.recipient
         verify_ed25519(request.service, Label.KEY_STORE_KEYS_REQUEST, signed, request.signature)
-        keys = self._store.without_identities.key_store_keys
+        keys = self._store.store_without_identities.key_store_keys
         sealed = (
             seal_to(request.recipient, Label.KEY_STORE_KEYS.value, SEALING_KEYS_CODEC.encode(keys)) if keys else b""
         )
-        unsigned = authentication.RegistrySealingKeysResponse(self._operator, sealed)
+        unsigned = authentication.KeyStoreRegistryKeysResponse(self._operator, sealed)
         signature = self._key.sign_ed25519(Label.KEY_STORE_KEYS, unsigned.encode_signed_content(request.recipient))
-        return authentication.RegistrySealingKeysResponse(self._operator, sealed, signature)
+        return authentication.KeyStoreRegistryKeysResponse(self._operator, sealed, signature)
 
     def _is_store_needed(self, sealed: bytes, request: authentication.IdentityStoreUpdateRequest) -> bool:
-        if isinstance(request, authentication.IdentityStoreForkRequest):
+        if isinstance(request, authentication.DivergedIdentityStoreRequest):
             return compute_fingerprint(sealed) != request.fingerprint
         return self._store.file.parse_generation(sealed) > request.generation
 
@@ -123,7 +123,7 @@ class IdentityStorePeerHandler:
             raise NotPermitted("the requester is not an authentication service")
         verify_ed25519(operator.public.ed25519, label, signed, signature)
 
-    def _require_holder(self, requester: OperatorId, sealed: bytes) -> None:
+    def _require_authorized_for_store_key(self, requester: OperatorId, sealed: bytes) -> None:
         """Raise NotPermitted unless the identity store lists the requester among the services that may have its key.
 
         A service can be missing from the list because it is new, or because another host already knows that it was

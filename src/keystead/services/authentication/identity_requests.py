@@ -64,7 +64,7 @@ from keystead.errors import (
 )
 from keystead.identifiers import AccountId, OperatorId, Region
 from keystead.primitives.digest import sha256
-from keystead.services.authentication.audit_trail import ChangeRecorder, IdentityTrail, TrailQueue
+from keystead.services.authentication.audit_trail import AuditEventQueue, ChangeRecorder, IdentityAuditTrail
 from keystead.services.authentication.authenticator import (
     AUTHENTIC_VERDICT,
     SignatureVerifier,
@@ -98,7 +98,7 @@ class IdentityRequestHandler:
         verifier: SignatureVerifier,
         regions: frozenset[Region],
         lock_store: Callable[[ChangeRecorder], AbstractContextManager[CredentialStore]],
-        trail: IdentityTrail,
+        trail: IdentityAuditTrail,
         randomness: Randomness,
         report: Callable[[str, str], None],
         operations: Mapping[tuple[str, str], IdentityOperation] = table.OPERATIONS,
@@ -114,15 +114,17 @@ class IdentityRequestHandler:
         self._credentials = credentials
         self._verifier = verifier
         self._templates = {
-            decoding.STS: RequestTemplateCache(frozenset({*regions, _JAVA_SDK_GLOBAL_REGION}), decoding.STS),
-            decoding.IAM: RequestTemplateCache(
-                frozenset({*regions, _IAM_SIGNING_REGION, _JAVA_SDK_GLOBAL_REGION}), decoding.IAM
+            decoding.STS_SERVICE_NAME: RequestTemplateCache(
+                frozenset({*regions, _JAVA_SDK_GLOBAL_REGION}), decoding.STS_SERVICE_NAME
+            ),
+            decoding.IAM_SERVICE_NAME: RequestTemplateCache(
+                frozenset({*regions, _IAM_SIGNING_REGION, _JAVA_SDK_GLOBAL_REGION}), decoding.IAM_SERVICE_NAME
             ),
         }
         self._lock_store = lock_store
         self._change_lock = asyncio.Lock()
         self._worker_lock = asyncio.Lock()
-        self._trail = TrailQueue(trail)
+        self._trail = AuditEventQueue(trail)
         self._token_rejections = TokenRejectionRecorder(self._trail)
         self._request_ids = RequestIdGenerator(randomness)
         self._report = report
@@ -140,7 +142,7 @@ class IdentityRequestHandler:
         if sha256(request.body) != request.signed.body_digest:
             raise FormatError("the digest does not match the request body")
         request_id = self._request_ids.generate()
-        text_id, service = format_request_id(request_id).decode(), decoding.STS
+        text_id, service = format_request_id(request_id).decode(), decoding.STS_SERVICE_NAME
         try:
             form = decoding.decode(request.body or request.signed.query)
             service = form.service
@@ -221,7 +223,7 @@ class IdentityRequestHandler:
                 await self._run_on_worker(partial(_precheck_authorization, operation, request_context, parameters))
                 return await self._run_mutation(operation, build_context, parameters, event)
             run = partial(operation.run, request_context, parameters)
-            result = await self._run_on_worker(run) if form.service == decoding.IAM else run()
+            result = await self._run_on_worker(run) if form.service == decoding.IAM_SERVICE_NAME else run()
         except RejectedToken as rejection:
             role = str(form.parameters["RoleArn"])[:_MAX_AUDITED_ARN_CHARACTERS]
             await self._token_rejections.record(event, role, rejection, now)

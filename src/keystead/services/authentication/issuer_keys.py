@@ -119,7 +119,7 @@ class IssuerKeyRefresher:
         skipped: list[str] = []
 
         def report_failure(reason: str) -> None:
-            self._outcomes[url] = [fetch_report.build_sample(fetch_report.FETCH_FAILURE, url, reason)]
+            self._outcomes[url] = [fetch_report.build_sample(fetch_report.FETCH_FAILURE_SAMPLE_NAME, url, reason)]
             self._report(f"{url}: {reason}")
 
         try:

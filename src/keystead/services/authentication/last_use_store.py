@@ -18,11 +18,11 @@ from keystead.core.identities.last_used import (
     merge_last_uses,
 )
 from keystead.core.identities.principals import Identities
-from keystead.core.ports import LockedDisk
+from keystead.core.ports import LockableDirectory
 from keystead.errors import FormatError, OperatorError, RepositoryError
 from keystead.persistence.database import Database
 from keystead.persistence.engine import open_database_context
-from keystead.persistence.shared_last_uses import read_last_uses, replace_last_uses
+from keystead.persistence.shared_last_uses import read_last_used_times, replace_last_used_times
 
 DIRECTORY_NAME: Final = "last-used"
 """A separate directory, so that its lock is independent of the identity store's."""
@@ -37,7 +37,7 @@ class LastUseStore:
         self,
         tracker: LastUseTracker,
         identities: Callable[[], Identities],
-        open_disk: Callable[[], LockedDisk],
+        open_disk: Callable[[], LockableDirectory],
         format_level: Callable[[], int],
         report: Callable[[str], None],
     ) -> None:
@@ -73,27 +73,27 @@ class LastUseStore:
         try:
             if self._format_level() < LAST_USED_FORMAT_LEVEL:
                 return
-            generation, content = await read_last_uses(database)
+            generation, content = await read_last_used_times(database)
             shared = self._decode(content, "the database")
             self._merge_into_tracker(shared)
             # Write only if this host has something that the database lacks. Entries that only the database has are no
             # reason to write: this host may not know a new access key yet.
             own = dict(self._tracker.uses)
             if not own.items() <= shared.items():
-                await replace_last_uses(database, generation, encode_last_uses(own))
+                await replace_last_used_times(database, generation, encode_last_uses(own))
         except (RepositoryError, OSError) as error:
             self._report(f"cannot share the last uses of access keys: {error}")
 
     def _merge_file(self, own: LastUses, existing: Collection[str]) -> LastUses:
         disk = self._open_disk()  # a new handle, because the thread of a cancelled round may still hold the lock
-        disk.hold(wait=True)
+        disk.lock(wait=True)
         try:
             stored = self._decode(disk.read(FILE_NAME), "the file")
             merged = merge_last_uses(stored, own, existing)
             if merged != stored:
                 disk.write(FILE_NAME, encode_last_uses(merged))
         finally:
-            disk.release()
+            disk.unlock()
         return merged
 
     def _decode(self, content: bytes | None, source: str) -> LastUses:

@@ -3,13 +3,13 @@
 from collections.abc import Callable
 
 from keystead.core.identities.store import SealingKeys
-from keystead.core.objects.buckets import reseal_bucket
+from keystead.core.objects.buckets import reencrypt_bucket_record
 from keystead.core.ports import Randomness
-from keystead.core.protocols.authentication import ResealRecordsRequest, ResealRecordsResponse
+from keystead.core.protocols.authentication import ResealBucketRecordsRequest, ResealBucketRecordsResponse
 from keystead.identifiers import OperatorId
 
 
-class RecordResealer:
+class BucketRecordReencrypter:
     """Re-encrypts bucket records for storage services, and tracks their reported progress. Owned by one thread."""
 
     def __init__(self, keys: Callable[[], SealingKeys], randomness: Randomness) -> None:
@@ -19,7 +19,7 @@ class RecordResealer:
         self.reported_generations: dict[OperatorId, int] = {}
         """For each storage service that has reported since startup, the oldest key generation that its records need."""
 
-    def reseal(self, request: ResealRecordsRequest, operator: OperatorId) -> ResealRecordsResponse:
+    def reseal(self, request: ResealBucketRecordsRequest, operator: OperatorId) -> ResealBucketRecordsResponse:
         """Return the bucket records of the request, re-encrypted under the newest key.
 
         The request also reports the oldest key generation that the storage service still needs. That only determines
@@ -27,5 +27,7 @@ class RecordResealer:
         """
         keys = self._keys()
         self.reported_generations[operator] = min(request.generation, keys[0].generation)
-        records = tuple([reseal_bucket(sealed, name, keys, self._randomness) for name, sealed in request.records])
-        return ResealRecordsResponse(keys[0].generation, records)
+        records = tuple(
+            [reencrypt_bucket_record(sealed, name, keys, self._randomness) for name, sealed in request.records]
+        )
+        return ResealBucketRecordsResponse(keys[0].generation, records)

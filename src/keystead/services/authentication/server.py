@@ -13,7 +13,7 @@ from keystead.core.ports import Buffer, Channel, ChannelHandler, Clock, Randomne
 from keystead.core.protocols import authentication
 from keystead.core.protocols.authentication import DenialVerdict
 from keystead.core.protocols.module_session.handshake import Session
-from keystead.core.protocols.proof import ProofIssuer, derive_proof_key
+from keystead.core.protocols.proof import AuthenticationProofIssuer, derive_proof_key
 from keystead.errors import NotPermitted, Refusal, SessionError, UnknownOperator
 from keystead.identifiers import OperatorId, Region
 from keystead.primitives.labels import Label
@@ -22,8 +22,8 @@ from keystead.primitives.signatures import verify_ed25519
 from keystead.services.authentication.authenticator import (
     AUTHENTIC_VERDICT,
     UNAVAILABLE_VERDICT,
+    AuthenticationProofKey,
     Authenticator,
-    Voucher,
 )
 from keystead.services.authentication.handover import IdentityStorePeerHandler
 from keystead.services.authentication.identity_requests import IdentityRequestHandler
@@ -41,30 +41,32 @@ class ModuleSession(Protocol):
         """The current session, if any."""
 
 
-class SessionVoucherSource:
+class ModuleSessionProofKeySource:
     """Derives the key for proving requests to each region's modules from the session with them, once per session."""
 
     def __init__(self, sessions: Mapping[Region, ModuleSession]) -> None:
         """``sessions`` has the session of each region, in the order in which ``get_tokens`` lists the regions."""
         self._sessions = sessions
         self._cached: list[Session | None] = [None] * len(sessions)
-        self._vouchers: dict[str, Voucher] = {}
+        self._vouchers: dict[str, AuthenticationProofKey] = {}
         self._tokens = (b"",) * len(sessions)
 
-    def get_vouchers(self) -> Mapping[str, Voucher]:
+    def get_proof_keys(self) -> Mapping[str, AuthenticationProofKey]:
         """Return the current MAC key and session token of each region that has a session with its modules."""
         for index, (region, sessions) in enumerate(self._sessions.items()):
             session = sessions.current_session
             if session is not self._cached[index]:
                 self._cached[index] = session
-                self._replace_voucher(region, None if session is None else _derive_voucher(session, index))
+                self._replace_proof_key(
+                    region, None if session is None else _derive_authentication_proof_key(session, index)
+                )
         return self._vouchers
 
     def get_tokens(self) -> tuple[bytes, ...]:
         """Return this service's session token for each region, in order; empty for regions without a session."""
         return self._tokens
 
-    def _replace_voucher(self, region: Region, voucher: Voucher | None) -> None:
+    def _replace_proof_key(self, region: Region, voucher: AuthenticationProofKey | None) -> None:
         self._vouchers.pop(region, None)
         if voucher is not None:
             self._vouchers[region] = voucher
@@ -72,16 +74,16 @@ class SessionVoucherSource:
         self._tokens = tuple(tokens_by_index.get(index, b"") for index in range(len(self._sessions)))
 
 
-def _derive_voucher(session: Session, index: int) -> Voucher:
+def _derive_authentication_proof_key(session: Session, index: int) -> AuthenticationProofKey:
     with Secret.zeros(32) as key:
         derive_proof_key(session.key.view, key.view)
-        return Voucher(ProofIssuer(key.view), session.operator_key_token, index)
+        return AuthenticationProofKey(AuthenticationProofIssuer(key.view), session.operator_key_token, index)
 
 
-class VoucherSource(Protocol):
+class AuthenticationProofKeySource(Protocol):
     """Provides, for each region, the MAC key and session token that prove authenticated requests to its modules."""
 
-    def get_vouchers(self) -> Mapping[str, Voucher]:
+    def get_proof_keys(self) -> Mapping[str, AuthenticationProofKey]:
         """Return the current MAC key and session token of each region that has a session with its modules."""
 
     def get_tokens(self) -> tuple[bytes, ...]:
@@ -95,7 +97,7 @@ class ClientConnection(ChannelHandler):
         self,
         authenticator: Authenticator,
         storage: StorageAuthorizer,
-        voucher_source: VoucherSource,
+        voucher_source: AuthenticationProofKeySource,
         state: Callable[[], DomainState],
         handover: IdentityStorePeerHandler,
         clock: Clock,
@@ -133,10 +135,10 @@ class ClientConnection(ChannelHandler):
 
     def _dispatch(self, decoded: authentication.ToService, channel: Channel) -> None:
         if isinstance(decoded, authentication.ChallengeResponse):
-            self._verify_introduction(decoded)
+            self._verify_challenge_response(decoded)
         elif isinstance(decoded, authentication.IdentityRequest):
             self._start_identity_request(decoded)
-        elif isinstance(decoded, authentication.ResealRecordsRequest):
+        elif isinstance(decoded, authentication.ResealBucketRecordsRequest):
             operator = self._require_operator(Permission.SERVE)
             channel.send(authentication.encode(self._storage.resealer.reseal(decoded, operator)))
         elif isinstance(decoded, authentication.RequestBatch):
@@ -154,15 +156,15 @@ class ClientConnection(ChannelHandler):
         self._channel = None
 
     def _respond_with_keys(
-        self, request: authentication.SealingKeyRequest | authentication.RegistrySealingKeysRequest
-    ) -> authentication.SealingKeyResponse | authentication.RegistrySealingKeysResponse:
+        self, request: authentication.IdentityStoreKeyRequest | authentication.KeyStoreRegistryKeysRequest
+    ) -> authentication.IdentityStoreKeyResponse | authentication.KeyStoreRegistryKeysResponse:
         """Respond to another service's request for encryption keys.
 
         The request carries its own signature, so the client need not authenticate first.
         """
-        if isinstance(request, authentication.SealingKeyRequest):
+        if isinstance(request, authentication.IdentityStoreKeyRequest):
             return self._handover.respond_with_store_key(request, self._nonce)
-        return self._handover.respond_with_key_store_keys(request, self._nonce)
+        return self._handover.respond_with_registry_keys(request, self._nonce)
 
     async def _send_store(self, request: authentication.IdentityStoreUpdateRequest, channel: Channel) -> None:
         try:
@@ -220,7 +222,7 @@ class ClientConnection(ChannelHandler):
             channel.close()  # or the front end would wait for these verdicts forever
             raise
 
-    def _verify_introduction(self, introduction: authentication.ChallengeResponse) -> None:
+    def _verify_challenge_response(self, introduction: authentication.ChallengeResponse) -> None:
         if self._audience is not None:
             raise SessionError("the client has already authenticated")
         operator = self._state().find_operator(introduction.operator)
@@ -260,7 +262,7 @@ class ClientConnection(ChannelHandler):
 
     def _compute_verdicts(self, batch: authentication.RequestBatch) -> authentication.VerdictBatch:
         audience = self._require_operator(_get_batch_permission(batch))
-        vouchers = self._voucher_source.get_vouchers()
+        vouchers = self._voucher_source.get_proof_keys()
         if not vouchers:
             self._authenticator.verdict_counts[UNAVAILABLE_VERDICT.code] += len(batch.requests)
             return authentication.VerdictBatch(

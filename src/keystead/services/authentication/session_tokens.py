@@ -13,13 +13,13 @@ from keystead.errors import FormatError, SealError
 from keystead.primitives.labels import Label
 from keystead.primitives.sealing import NONCE_BYTES, seal, unseal
 
-_FIRST_GENERATION_FORMAT: Final = b"\x01"
+_TOKEN_FORMAT_WITHOUT_KEY_GENERATION: Final = b"\x01"
 """The format of tokens sealed under key generation 1, the only generation in versions 0.1 and 0.2."""
-_LATER_GENERATION_FORMAT: Final = b"\x02"
-_GENERATION_BYTES: Final = 4
+_TOKEN_FORMAT_WITH_KEY_GENERATION: Final = b"\x02"
+_KEY_GENERATION_FIELD_BYTES: Final = 4
 
 
-class OpenedToken(NamedTuple):
+class DecryptedSessionToken(NamedTuple):
     """The content of a token, and the key that it was sealed under."""
 
     session: StsSession
@@ -30,28 +30,35 @@ def seal_session(session: StsSession, keys: SealingKeys, randomness: Randomness)
     """Seal a session under the newest key, and return the token in Base64."""
     key = keys[0]
     header = (
-        _FIRST_GENERATION_FORMAT
+        _TOKEN_FORMAT_WITHOUT_KEY_GENERATION
         if key.generation == 1
-        else _LATER_GENERATION_FORMAT + key.generation.to_bytes(_GENERATION_BYTES, "big")
+        else _TOKEN_FORMAT_WITH_KEY_GENERATION + key.generation.to_bytes(_KEY_GENERATION_FIELD_BYTES, "big")
     )
     nonce = randomness.token(NONCE_BYTES)
     sealed = seal(key.secret, Label.CREDENTIAL_SESSION, nonce, SESSION_CODEC.encode(session), header)
     return b64encode(header + nonce + sealed).decode()
 
 
-def open_session_token(token: bytes, keys: SealingKeys) -> OpenedToken:
+def open_session_token(token: bytes, keys: SealingKeys) -> DecryptedSessionToken:
     """Decrypt a token, even if its session has expired; raises FormatError, SealError."""
     try:
         content = b64decode(token, validate=True)
     except ValueError:
         raise FormatError("the value is not a session token") from None
-    header = content[:1] if content[:1] == _FIRST_GENERATION_FORMAT else content[: 1 + _GENERATION_BYTES]
-    if header[:1] not in (_FIRST_GENERATION_FORMAT, _LATER_GENERATION_FORMAT) or b64encode(content) != token:
+    header = (
+        content[:1]
+        if content[:1] == _TOKEN_FORMAT_WITHOUT_KEY_GENERATION
+        else content[: 1 + _KEY_GENERATION_FIELD_BYTES]
+    )
+    if (
+        header[:1] not in (_TOKEN_FORMAT_WITHOUT_KEY_GENERATION, _TOKEN_FORMAT_WITH_KEY_GENERATION)
+        or b64encode(content) != token
+    ):
         raise FormatError("the session token has an unknown version or a non-canonical encoding")
     generation = int.from_bytes(header[1:], "big") or 1
     for key in keys:
         if key.generation == generation:
             nonce, sealed = content[len(header) : len(header) + NONCE_BYTES], content[len(header) + NONCE_BYTES :]
             opened = unseal(key.secret, Label.CREDENTIAL_SESSION, nonce, sealed, header)
-            return OpenedToken(SESSION_CODEC.decode(opened), key)
+            return DecryptedSessionToken(SESSION_CODEC.decode(opened), key)
     raise SealError("the key that sealed the session token is no longer in use")

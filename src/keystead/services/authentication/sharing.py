@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from keystead.core.domain.state import DomainState, Permission
 from keystead.core.identities import store
 from keystead.core.identities.store import IdentityStore
-from keystead.core.ports import Clock, LockedDisk
+from keystead.core.ports import Clock, LockableDirectory
 from keystead.errors import ConflictError, OperatorError, PeerUnavailable, Refusal, UnknownSealingKey
 from keystead.identifiers import OperatorId
 from keystead.persistence.database import Database
@@ -28,7 +28,7 @@ from keystead.transport.clients.identity_store_client import IdentityStoreClient
 
 _DATABASE_POLL_INTERVAL_SECONDS: Final = 0.5
 """Short enough that every host rejects a removed principal within one second."""
-_MAX_POLLS_WITHOUT_KEY: Final = 20
+_MAX_POLLS_AWAITING_STORE_KEY: Final = 20
 """Number of polls to wait for a peer to supply the key of a newer identity store."""
 _MAX_REPORTED_CONFLICTS: Final = 20
 """Limit for the log message. The audit trail lists all conflicts."""
@@ -40,7 +40,7 @@ class StoreSynchronizer:
     def __init__(
         self,
         credentials: CredentialStore,
-        disk: LockedDisk,
+        disk: LockableDirectory,
         report: Callable[[str], None],
         record_merge: Callable[[PendingMerge], None],
     ) -> None:
@@ -94,7 +94,7 @@ class StoreSynchronizer:
                 self.lacks_key = False
             except UnknownSealingKey as error:
                 self._polls_without_key += 1
-                self.lacks_key = self._polls_without_key > _MAX_POLLS_WITHOUT_KEY
+                self.lacks_key = self._polls_without_key > _MAX_POLLS_AWAITING_STORE_KEY
                 if self.lacks_key:
                     self._report(f"{error}: no other host supplies that key. See keystead principal reinstate")
 
@@ -105,7 +105,7 @@ class StoreSynchronizer:
             generation, known_key_id = self.file.parse_generation(sealed), derive_key_id(key)
             # If the store has a history, all peers support requests with a fingerprint. These also return a store that
             # has diverged without having a higher generation.
-            has_history = self._credentials.without_identities.history is not None
+            has_history = self._credentials.store_without_identities.history is not None
             fingerprint = compute_fingerprint(sealed) if sealed is not None and has_history else None
             requests = [self._request_store(client, generation, known_key_id, fingerprint) for client in clients]
             for other in filter(None, await asyncio.gather(*requests)):
@@ -133,17 +133,17 @@ class StoreSynchronizer:
     def _try_lock(self) -> Iterator[bool]:
         """Lock the store for the block; yield False if a command or another thread holds the lock."""
         try:
-            self._disk.hold()
+            self._disk.lock()
         except OperatorError:
             yield False
             return
         try:
             yield True
         finally:
-            self._disk.release()
+            self._disk.unlock()
 
 
-def is_key_state_current(
+def is_key_metadata_current(
     keys: IdentityStore,
     own_operator: OperatorId,
     state: DomainState,
@@ -157,12 +157,12 @@ def is_key_state_current(
     """
     if own_operator not in _list_authentication_services(state):
         return True
-    return compute_key_state(keys, state, storage_generations, now) == keys and not store.needs_new_session_key(
+    return compute_key_metadata(keys, state, storage_generations, now) == keys and not store.needs_new_session_key(
         keys, now
     )
 
 
-def compute_key_state(
+def compute_key_metadata(
     keys: IdentityStore, state: DomainState, storage_generations: Mapping[OperatorId, int], now: int
 ) -> IdentityStore:
     """Return the identity store with its bookkeeping about encryption keys brought up to date.
@@ -170,16 +170,16 @@ def compute_key_state(
     That is the list of services that have the keys, the key generations that storage services still need, and the ages
     of the keys.
     """
-    holders = store.compute_key_holders(state.version, _list_authentication_services(state), keys.holders)
+    holders = store.list_services_with_keys(state.version, _list_authentication_services(state), keys.holders)
     dated = store.maintain_session_keys(replace(keys, holders=holders), now)
-    return store.update_storage_generations(dated, storage_generations, state.removed_operators, now)
+    return store.update_bucket_key_usage(dated, storage_generations, state.removed_operators, now)
 
 
 def _list_authentication_services(state: DomainState) -> list[OperatorId]:
     return [operator.id for operator in state.operators if Permission.VOUCH in operator.permissions]
 
 
-def update_key_state(
+def update_store_keys(
     credentials: CredentialStore,
     own_operator: OperatorId,
     state: DomainState,
@@ -191,16 +191,18 @@ def update_key_state(
     If an authentication service has left the domain, all keys are replaced, and the result is True. The store must be
     locked by ``lock_for_change``. Raises RepositoryError, Refusal.
     """
-    before = credentials.without_identities
-    if not credentials.has_own_keys or is_key_state_current(before, own_operator, state, storage_generations, now):
+    before = credentials.store_without_identities
+    if not credentials.has_rotatable_keys or is_key_metadata_current(
+        before, own_operator, state, storage_generations, now
+    ):
         return False
-    after = compute_key_state(before, state, storage_generations, now)
-    has_lost_holder = store.was_key_holder_removed(before.holders, after.holders)
-    credentials.store_key_state(after, now, replace_all=has_lost_holder)
+    after = compute_key_metadata(before, state, storage_generations, now)
+    has_lost_holder = store.was_service_with_keys_removed(before.holders, after.holders)
+    credentials.store_key_metadata(after, now, replace_all=has_lost_holder)
     return has_lost_holder
 
 
-async def keep_key_state_current(
+async def keep_store_keys_current(
     credentials: CredentialStore,
     own_operator: OperatorId,
     state: Callable[[], DomainState],
@@ -218,15 +220,15 @@ async def keep_key_state_current(
 
     def lock_and_update() -> bool:
         with lock_store() as locked:
-            return update_key_state(locked, own_operator, state(), dict(storage_generations), clock.now())
+            return update_store_keys(locked, own_operator, state(), dict(storage_generations), clock.now())
 
     while True:
         await asyncio.sleep(POLL_INTERVAL_SECONDS)
         # These two errors mean that another host won the race. Its version arrives with the next poll.
         with report_errors(report), suppress(ConflictError, UnknownSealingKey):
-            is_settled = is_key_state_current(
-                credentials.without_identities, own_operator, state(), storage_generations, clock.now()
+            is_settled = is_key_metadata_current(
+                credentials.store_without_identities, own_operator, state(), storage_generations, clock.now()
             )
             # On a separate thread, because it blocks while it waits for the lock and the database.
-            if not is_settled and credentials.has_own_keys and await asyncio.to_thread(lock_and_update):
+            if not is_settled and credentials.has_rotatable_keys and await asyncio.to_thread(lock_and_update):
                 on_keys_replaced()

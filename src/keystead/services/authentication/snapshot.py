@@ -16,8 +16,8 @@ from keystead.core.identities.managed_policies import resolve_managed_policies
 from keystead.core.identities.principals import AccessKey, ClientCertificate, Identity
 from keystead.core.identities.session import (
     StsSession,
-    build_attached_claims,
     build_credential_conditions,
+    build_identity_policy_claims,
     format_principal_arn,
     is_usable,
 )
@@ -105,7 +105,7 @@ class CredentialSnapshot:
         if found is None or found[1].expires <= now:
             return None
         if fingerprint not in self._certificate_holders:
-            self._certificate_holders[fingerprint] = self._build_holder(found[0])
+            self._certificate_holders[fingerprint] = self._build_access_key_holder(found[0])
         return self._certificate_holders[fingerprint]
 
     def find(self, access_key_id: str, session_token: bytes | None) -> Credential | None:
@@ -148,7 +148,7 @@ class CredentialSnapshot:
             self._sessions.clear()
         return self._sessions.setdefault(token, self._build_credential(session.key, identity, session))
 
-    def _build_holder(self, identity: Identity, session: StsSession | None = None) -> AccessKeyHolder:
+    def _build_access_key_holder(self, identity: Identity, session: StsSession | None = None) -> AccessKeyHolder:
         identity, root = (
             resolve_managed_policies(identity, self.index.policy_texts),
             self.index.root_users.get(identity.account),
@@ -156,7 +156,7 @@ class CredentialSnapshot:
         return AccessKeyHolder(
             format_principal_arn(identity, session),
             identity.account,
-            build_attached_claims(identity, session),
+            build_identity_policy_claims(identity, session),
             build_credential_conditions(identity, session),
             self.get_account_policies(identity.account),
             identity.default_key or ("" if root is None else root.default_key),
@@ -166,7 +166,7 @@ class CredentialSnapshot:
         return Credential(
             access_key_id=key.id,
             secret=Secret.from_buffer(bytearray(key.secret)),
-            holder=self._build_holder(identity, session),
+            holder=self._build_access_key_holder(identity, session),
             mfa_time=session.issued if session is not None and session.second_factor else None,
             valid_from=0 if session is None else session.issued,
             expires=None if session is None else session.expires,

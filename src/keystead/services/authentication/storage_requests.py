@@ -16,7 +16,11 @@ from keystead.core.identities.caller import build_caller_principal, list_attache
 from keystead.core.identities.last_used import LastUseTracker
 from keystead.core.identities.store import SealingKeys
 from keystead.core.objects import access, bucket_creation, buckets, conditions, key_requests, missing_objects, requests
-from keystead.core.objects.bucket_settings import SETTING_CHANGES, SETTING_RENDERERS, change_setting
+from keystead.core.objects.bucket_settings import (
+    SETTING_RENDERER_BY_OPERATION,
+    SETTING_UPDATER_BY_OPERATION,
+    change_setting,
+)
 from keystead.core.objects.buckets import Bucket
 from keystead.core.objects.policy_validation import check_bucket_policy
 from keystead.core.objects.public_access import find_public_statement
@@ -25,10 +29,10 @@ from keystead.core.policy.compiled import CompiledPolicy, compile_policy
 from keystead.core.policy.condition_keys import ConditionValue
 from keystead.core.policy.decision import Allow, Denial, ExplicitDeny, PolicyDecision, format_denial_reason
 from keystead.core.policy.document import PolicyKind, parse_policy
-from keystead.core.policy.evaluation import AttachedPolicies, evaluate_bucket
+from keystead.core.policy.evaluation import AttachedPolicies, evaluate_bucket_request
 from keystead.core.policy.named_principals import (
     find_policy_principals,
-    rename_in_policy,
+    rename_principals_in_policy,
     replace_arns_by_ids,
     require_existing_principals,
 )
@@ -49,11 +53,11 @@ from keystead.primitives.digest import sha256
 from keystead.services.authentication.authenticator import (
     AUTHENTIC_VERDICT,
     UNAVAILABLE_VERDICT,
+    AuthenticationProofKey,
     SignatureVerifier,
-    Voucher,
 )
 from keystead.services.authentication.credentials import CredentialReader
-from keystead.services.authentication.record_resealing import RecordResealer
+from keystead.services.authentication.record_resealing import BucketRecordReencrypter
 from keystead.services.authentication.snapshot import Credential
 
 _CHUNK_SIGNATURE_MAX_AGE_MS: Final = 86_400_000
@@ -68,7 +72,7 @@ _CREATE_BUCKET: Final = "CreateBucket"
 _OPERATIONS_WITHOUT_BUCKET: Final = (_CREATE_BUCKET, "ListBuckets")
 _EXPECTED_OWNER_HEADERS: Final = ("x-amz-expected-bucket-owner", "x-amz-source-expected-bucket-owner")
 """Headers that name the account which must own the target bucket and the source bucket."""
-_RECORD_CHANGING_OPERATIONS: Final = ("PutBucketPolicy", "DeleteBucketPolicy", *SETTING_CHANGES)
+_BUCKET_RECORD_CHANGING_OPERATIONS: Final = ("PutBucketPolicy", "DeleteBucketPolicy", *SETTING_UPDATER_BY_OPERATION)
 _AccessEvaluator: TypeAlias = Callable[
     [access.RequiredS3Permission, Iterable[dict[str, ConditionValue]]], tuple[EvaluationRequest, PolicyDecision]
 ]
@@ -119,7 +123,7 @@ class StorageAuthorizer:
         self._credentials = credentials
         self._verifier = verifier
         self._bucket_keys = bucket_keys
-        self.resealer = RecordResealer(bucket_keys, randomness)
+        self.resealer = BucketRecordReencrypter(bucket_keys, randomness)
         self._regions = regions
         self._randomness = randomness
         self._max_presigned_url_seconds = max_presigned_url_seconds
@@ -130,7 +134,7 @@ class StorageAuthorizer:
         """Number of requests since startup, by result: ``AUTHENTIC_VERDICT`` or the error code."""
 
     def authorize(
-        self, request: StorageRequest, audience: OperatorId, vouchers: Mapping[str, Voucher], now: int
+        self, request: StorageRequest, audience: OperatorId, vouchers: Mapping[str, AuthenticationProofKey], now: int
     ) -> AllowVerdict | DenialVerdict:
         """Authorize an S3 request; return a denial with Amazon S3's error code, or proofs of the caller's identity.
 
@@ -141,7 +145,9 @@ class StorageAuthorizer:
         try:
             verified = self._verify_and_authorize(request, now)
             voucher = vouchers.get(verified.region)
-            verdict = UNAVAILABLE_VERDICT if voucher is None else self._build_verdict(verified, audience, voucher)
+            verdict = (
+                UNAVAILABLE_VERDICT if voucher is None else self._build_allow_response(verified, audience, voucher)
+            )
         except ServiceError as error:
             verdict = DenialVerdict(error.code, error.message)
         except (SealError, FormatError):
@@ -205,19 +211,19 @@ class StorageAuthorizer:
         return new, location
 
     def _open_bucket_record(self, record: bytes, name: requests.ObjectName) -> Bucket | None:
-        return buckets.open_bucket(record, name.bucket, self._bucket_keys()) if record else None
+        return buckets.decrypt_bucket_record(record, name.bucket, self._bucket_keys()) if record else None
 
     def _require_access(self, verified: _VerifiedRequest) -> None:
         """Raise ServiceError AccessDenied unless the policies grant every S3 permission that the request needs."""
-        accesses = access.list_required_accesses(
+        accesses = access.list_required_permissions(
             verified.parsed, verified.request.deleted, copies_tags=verified.request.copies_tags
         )
         if verified.new_bucket.tags:
             accesses = (*accesses, access.RequiredS3Permission("s3:PutBucketTagging", verified.parsed.target))
-        decide = self._make_access_evaluator(verified)
+        decide = self._make_permission_evaluator(verified)
         for needed in accesses:
             evaluation, decision = decide(
-                needed, access.list_inherited_conditions(verified.parsed, needed, verified.request.data_keys)
+                needed, access.list_upload_condition_candidates(verified.parsed, needed, verified.request.data_keys)
             )
             if not isinstance(decision, Allow) and (needed.needs_allow or isinstance(decision, ExplicitDeny)):
                 raise ServiceError("AccessDenied", _describe_denial(decision, evaluation))
@@ -227,13 +233,13 @@ class StorageAuthorizer:
         name = missing_objects.find_required_object(verified.parsed)
         if name is None or verified.request.data_keys:  # an object with a data key exists
             return True
-        decide = self._make_access_evaluator(verified)
+        decide = self._make_permission_evaluator(verified)
         # A caller who may list with the object's name as the prefix could find out anyway.
         with_prefix: list[dict[str, ConditionValue]] = [{conditions.CONDITION_KEY_BY_PARAMETER["prefix"]: name.key}]
         accesses = missing_objects.list_permissions_to_reveal_missing_object(verified.parsed, name)
         return any(isinstance(decide(needed, with_prefix)[1], Allow) for needed in accesses)
 
-    def _make_access_evaluator(self, verified: _VerifiedRequest) -> _AccessEvaluator:
+    def _make_permission_evaluator(self, verified: _VerifiedRequest) -> _AccessEvaluator:
         """Return a function that evaluates the policies for one S3 permission that this request needs.
 
         That function raises ServiceError.
@@ -248,7 +254,7 @@ class StorageAuthorizer:
         )
         shared: dict[str, ConditionValue] = {
             **_build_condition_values(verified),
-            **access.build_request_conditions(
+            **access.build_request_condition_values(
                 verified.parsed, verified.claims, verified.now, secure=verified.request.secure
             ),
             **get_time_conditions(verified.now),
@@ -264,7 +270,7 @@ class StorageAuthorizer:
             bucket = verified.source if needed.in_source else target
             if needed.in_source and bucket is None:
                 raise _build_no_such_bucket_error()
-            context = shared | access.build_access_conditions(verified.parsed, needed, bucket)
+            context = shared | access.build_permission_condition_values(verified.parsed, needed, bucket)
             evaluation = EvaluationRequest(
                 principal=caller,
                 action=needed.action,
@@ -279,7 +285,9 @@ class StorageAuthorizer:
 
         return decide
 
-    def _build_verdict(self, verified: _VerifiedRequest, audience: OperatorId, voucher: Voucher) -> AllowVerdict:
+    def _build_allow_response(
+        self, verified: _VerifiedRequest, audience: OperatorId, voucher: AuthenticationProofKey
+    ) -> AllowVerdict:
         """Return the response for an authorized S3 request, with the KMS requests it needs; raises ServiceError."""
         holder, bucket = verified.credential.holder, verified.bucket
         if verified.request.chunks is not None:
@@ -330,16 +338,16 @@ class StorageAuthorizer:
             ),
             b""
             if changed is None
-            else buckets.seal_bucket(changed, self._bucket_keys(), self._randomness, verified.request.record),
+            else buckets.encrypt_bucket_record(changed, self._bucket_keys(), self._randomness, verified.request.record),
             content,
         )
 
     def _create_key_request_proof(
-        self, shared_claims: SharedClaims, request: key_requests.KeyRequest, voucher: Voucher, now: int
+        self, shared_claims: SharedClaims, request: key_requests.KeyRequest, voucher: AuthenticationProofKey, now: int
     ) -> KmsRequestWithProof:
         claims = encode_shared_claims(replace(shared_claims, action=request.action))
         proof_id = self._request_ids.generate()
-        proof = voucher.prover.prove(claims, proof_id, sha256(request.body), now, now + PROOF_LIFETIME_MS)
+        proof = voucher.prover.issue_proof(claims, proof_id, sha256(request.body), now, now + PROOF_LIFETIME_MS)
         return KmsRequestWithProof(request.action, request.body, proof, AccountId(shared_claims.account))
 
     def _update_bucket_record(self, verified: _VerifiedRequest) -> Bucket | None:
@@ -347,10 +355,10 @@ class StorageAuthorizer:
         bucket, name = verified.bucket, verified.parsed.operation.name
         if name == _CREATE_BUCKET:
             return _build_new_bucket(verified)
-        if bucket is None or name not in _RECORD_CHANGING_OPERATIONS:
+        if bucket is None or name not in _BUCKET_RECORD_CHANGING_OPERATIONS:
             return None
         body = _require_signed_body(verified.request, verified.claims) if name.startswith("Put") else b""
-        if name in SETTING_CHANGES:
+        if name in SETTING_UPDATER_BY_OPERATION:
             return change_setting(bucket, name, body, self._format_level())
         if name == "DeleteBucketPolicy":
             return replace(bucket, policy="")
@@ -367,14 +375,16 @@ class StorageAuthorizer:
         bucket, name = verified.bucket, verified.parsed.operation.name
         if name == _CREATE_BUCKET:
             return verified.location if bucket is None else bucket.region
-        if bucket is not None and name in SETTING_RENDERERS:
-            return SETTING_RENDERERS[name](bucket).decode()
+        if bucket is not None and name in SETTING_RENDERER_BY_OPERATION:
+            return SETTING_RENDERER_BY_OPERATION[name](bucket).decode()
         if bucket is None or name != "GetBucketPolicy":
             return ""
         if not bucket.policy:
             raise ServiceError("NoSuchBucketPolicy", "The bucket policy does not exist")
         names = {unique_id: arn for arn, unique_id in self._find_existing_principals(bucket.policy).items()}
-        return rename_in_policy(bucket.policy, lambda principal_name: names.get(principal_name, principal_name))
+        return rename_principals_in_policy(
+            bucket.policy, lambda principal_name: names.get(principal_name, principal_name)
+        )
 
     def _prepare_bucket_policy(self, bucket: Bucket, body: bytes) -> str:
         """Validate a new bucket policy, and return it with unique ids in place of ARNs; raises ServiceError."""
@@ -424,10 +434,10 @@ def _evaluate_with_alternatives(
 
     The alternatives are the same request with the headers that its multipart upload may have been created with.
     """
-    decision = evaluate_bucket(evaluation, policy, identity, budget)
+    decision = evaluate_bucket_request(evaluation, policy, identity, budget)
     if isinstance(decision, Allow):
         return decision
-    decisions = (evaluate_bucket(other, policy, identity, budget) for other in alternatives)
+    decisions = (evaluate_bucket_request(other, policy, identity, budget) for other in alternatives)
     return next((found for found in decisions if isinstance(found, Allow)), decision)
 
 
@@ -482,7 +492,7 @@ def _require_signed_body(request: StorageRequest, claims: s3.SignatureClaims) ->
 
 @lru_cache(_MAX_CACHED_POLICIES)
 def _compile_policy_cached(policy: str, kind: PolicyKind) -> CompiledPolicy:
-    return compile_policy(conditions.restrict_unknown_keys(parse_policy(policy, kind)))
+    return compile_policy(conditions.fail_closed_on_unsupported_keys(parse_policy(policy, kind)))
 
 
 @lru_cache(_MAX_CACHED_POLICIES)

@@ -10,7 +10,7 @@ from typing import Any, Final, Generic, TypeVar
 import msgspec
 from msgspec.structs import asdict, replace
 
-from keystead.core.encoding import StrictCodec, build_trimming_encoder
+from keystead.core.encoding import StrictCodec, build_default_omitting_encoder
 from keystead.core.identities.issuers import ISSUER_FIELD_COUNT_BEFORE_LEVEL_4, Issuer
 from keystead.core.identities.managed_policies import ManagedPolicy
 from keystead.core.identities.principals import Identity
@@ -35,9 +35,9 @@ class _RawStore(IdentityStore, frozen=True, array_like=True):
 
 
 _encoder: Final = msgspec.msgpack.Encoder()
-_encode_fields: Final = build_trimming_encoder(_RawStore, _FIELD_COUNT_BEFORE_HISTORY)
-_encode_identity: Final = build_trimming_encoder(Identity, _IDENTITY_FIELD_COUNT_BEFORE_CERTIFICATES)
-_encode_issuer: Final = build_trimming_encoder(Issuer, ISSUER_FIELD_COUNT_BEFORE_LEVEL_4)
+_encode_fields: Final = build_default_omitting_encoder(_RawStore, _FIELD_COUNT_BEFORE_HISTORY)
+_encode_identity: Final = build_default_omitting_encoder(Identity, _IDENTITY_FIELD_COUNT_BEFORE_CERTIFICATES)
+_encode_issuer: Final = build_default_omitting_encoder(Issuer, ISSUER_FIELD_COUNT_BEFORE_LEVEL_4)
 
 
 def _encode_raw_store(stored: IdentityStore) -> bytes:

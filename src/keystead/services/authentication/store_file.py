@@ -66,7 +66,7 @@ class IdentityStoreFile:
 
     def seal(self, stored: IdentityStore, generation: int, new_key: Secret | None) -> bytes:
         """Seal a store under the current key or a new one, without writing it; raises as ``store`` does."""
-        has_keys = new_key is not None or self.file.is_keyed(self.file.sealed)
+        has_keys = new_key is not None or self.file.uses_key_id_format(self.file.sealed)
         return self.file.seal(encode_store(stored) if has_keys else encode_legacy_store(stored), generation, new_key)
 
     def store(self, stored: IdentityStore) -> None:
@@ -74,13 +74,13 @@ class IdentityStoreFile:
 
         Raises NeedsHigherLevel if the file still has the legacy format and version 0.2 could not read the new content.
         """
-        has_keys = self.file.is_keyed(self.file.sealed)
+        has_keys = self.file.uses_key_id_format(self.file.sealed)
         stored = self.finalize(stored)
         if not has_keys:
             self.file.save(encode_legacy_store(stored))
             return
         content, decoded = self._codec.encode(stored)
-        sealed = self.file.seal_next(content)
+        sealed = self.file.seal_next_generation(content)
         self._cache_version(sealed, decoded)
         self.file.save_sealed(sealed)
 
@@ -98,7 +98,7 @@ class IdentityStoreFile:
         A store in the legacy format gets new keys for all purposes. If the key of the file itself is replaced, the file
         gets a version number (generation) above ``after``.
         """
-        chosen = frozenset(purposes if self.file.is_keyed(self.file.sealed) else SealingKeyPurpose)
+        chosen = frozenset(purposes if self.file.uses_key_id_format(self.file.sealed) else SealingKeyPurpose)
         stored = self.finalize(stored)
         changed = store.replace_sealing_keys(
             stored, chosen, self._generate_secret, now, revoke_sessions=revoke_sessions

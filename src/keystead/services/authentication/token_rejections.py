@@ -13,21 +13,21 @@ from keystead.core.identities.request_quotas import RequestLimiter
 from keystead.core.identities.web_tokens import RejectedToken
 from keystead.core.protocols.aws_query.rendering import translate_error_code
 from keystead.errors import NotWrittenDown, ServiceError
-from keystead.services.authentication.audit_trail import TrailQueue
+from keystead.services.authentication.audit_trail import AuditEventQueue
 
-_PER_SUBJECT: Final = "subject"
+_PER_SUBJECT_QUOTA_NAME: Final = "subject"
 """The limit per subject keeps one job that retries in a loop from using up the limit of its issuer."""
-_PER_ISSUER: Final = "issuer"
+_PER_ISSUER_QUOTA_NAME: Final = "issuer"
 """The limit per issuer keeps strangers, who can create many subjects at a public issuer, from filling the disk."""
-_RECORDS_PER_SECOND: Final = {_PER_SUBJECT: 1 / 60, _PER_ISSUER: 1 / 10}
-_BURST_SECONDS: Final = {_PER_SUBJECT: 300.0, _PER_ISSUER: 600.0}
+_RECORDS_PER_SECOND: Final = {_PER_SUBJECT_QUOTA_NAME: 1 / 60, _PER_ISSUER_QUOTA_NAME: 1 / 10}
+_BURST_SECONDS: Final = {_PER_SUBJECT_QUOTA_NAME: 300.0, _PER_ISSUER_QUOTA_NAME: 600.0}
 _MAX_DETAIL_CHARACTERS: Final = 256
 
 
 class TokenRejectionRecorder:
     """Writes rejections to the audit trail. Owned by one event loop."""
 
-    def __init__(self, trail: TrailQueue) -> None:
+    def __init__(self, trail: AuditEventQueue) -> None:
         """Start with the rate limits' full burst allowance."""
         self._trail = trail
         self._latest_ms = 0
@@ -41,8 +41,8 @@ class TokenRejectionRecorder:
         # The caller gets the same response whether or not the rejection is recorded, and so learns nothing about other
         # callers' requests or the state of the disk.
         with suppress(ServiceError, NotWrittenDown):
-            self._limiter.admit(_PER_SUBJECT, principal)
-            self._limiter.admit(_PER_ISSUER, rejection.issuer)
+            self._limiter.admit(_PER_SUBJECT_QUOTA_NAME, principal)
+            self._limiter.admit(_PER_ISSUER_QUOTA_NAME, rejection.issuer)
             await self._trail.record(
                 replace(
                     event,

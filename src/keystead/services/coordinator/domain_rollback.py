@@ -31,7 +31,7 @@ async def is_operator_listed(operator: OperatorId, documents: DomainDirectory, d
     return state.find_operator(operator) is not None
 
 
-async def wait_for_lost_versions(ledger: DomainTokenChain, database: Queries) -> None:
+async def wait_until_database_rolled_back(ledger: DomainTokenChain, database: Queries) -> None:
     """Return when a database rollback is detected: an installed domain version is no longer in the database."""
     while True:
         await asyncio.sleep(POLL_INTERVAL_SECONDS)

@@ -9,7 +9,7 @@ from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from typing import Final, NamedTuple, Protocol
 
-from keystead.core.domain.change_request import APPROVED_CODEC, get_required_format_level
+from keystead.core.domain.change_request import APPROVED_REQUEST_CODEC, get_required_format_level
 from keystead.core.domain.domain_token import BODY_CODEC, CODEC
 from keystead.core.domain.state import DomainState, MemberRole
 from keystead.core.format_level import MAX_SUPPORTED_FORMAT_LEVEL, MIN_SUPPORTED_FORMAT_LEVEL
@@ -136,7 +136,7 @@ class FormatLevelManager:
         self._report("format_level_raised", number=level)
         return await self.read_status()
 
-    async def require_readable(
+    async def require_format_level_for_request(
         self, request: coordination.InstallTokenRequest | coordination.AbandonInstallationRequest
     ) -> None:
         """Raise NeedsHigherLevel if processes of an earlier version could not verify the approved change request.
@@ -146,7 +146,7 @@ class FormatLevelManager:
         if isinstance(request, coordination.InstallTokenRequest):
             approved = BODY_CODEC.decode(CODEC.decode(request.token).body).approved
         else:
-            approved = APPROVED_CODEC.decode(request.approved)
+            approved = APPROVED_REQUEST_CODEC.decode(request.approved)
         if get_required_format_level(approved) > await self._repository.read_level():
             raise NeedsHigherLevel(
                 "processes of an earlier version cannot read this request: it contains the 'link' or "

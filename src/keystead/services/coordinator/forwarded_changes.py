@@ -11,7 +11,7 @@ from keystead.core.domain.state import Member
 from keystead.core.keys.record import KeyTransaction
 from keystead.core.keys.repository import KeyWriter
 from keystead.core.protocols.module_session.messages import (
-    ForwardedChanges,
+    ForwardedKeyChangesResponse,
     ReadForwardedChanges,
     encode_changes_for_signing,
     expect_response,
@@ -71,7 +71,9 @@ class ForwardedChangeWriter:
         try:
             while True:
                 after = self._last_written.get(greeting.incarnation, 0)
-                response = expect_response(ForwardedChanges, await module.control(ReadForwardedChanges(after)))
+                response = expect_response(
+                    ForwardedKeyChangesResponse, await module.control(ReadForwardedChanges(after))
+                )
                 if not response.changes:
                     return
                 keys = {member.id: member.ed25519 for member in self._members()}

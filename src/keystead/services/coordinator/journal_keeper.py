@@ -14,7 +14,12 @@ from keystead.errors import InstallationDenied, KeysteadError
 from keystead.persistence.database import Database
 from keystead.persistence.journal import SqlJournal
 from keystead.persistence.journal_copy import JournalCopy
-from keystead.persistence.lost_changes import JournalRelation, LossSummary, compare_with_journal_copy, summarize_losses
+from keystead.persistence.lost_changes import (
+    JournalComparisonOutcome,
+    LossSummary,
+    compare_with_journal_copy,
+    summarize_losses,
+)
 from keystead.persistence.schema import SqlFormatLevelRepository
 
 POLL_INTERVAL_SECONDS: Final = 0.25
@@ -25,7 +30,7 @@ DOMAIN_CHANGES_ALLOWED_AFTER_DATA_LOSS: Final = (
     change_request.RemoveMember,
     change_request.RemoveOperator,
     change_request.RecoverDomain,
-    change_request.RecordDestruction,
+    change_request.RecordSealingKeyDestruction,
     change_request.ReinstateDomainKey,
 )
 """Changes of the domain that take access away, or that a recovery may need."""
@@ -67,8 +72,8 @@ class JournalManager:
 
     def collect_samples(self) -> Iterator[metrics.Sample]:
         """Yield the metrics of the journal."""
-        yield metrics.LOST_CHANGES.sample(0 if self._losses is None else self._losses.changes)
-        yield metrics.JOURNAL_FAILING.sample(not self._is_working)
+        yield metrics.LOST_KEY_CHANGES_METRIC.sample(0 if self._losses is None else self._losses.changes)
+        yield metrics.JOURNAL_COPY_FAILING_METRIC.sample(not self._is_working)
 
     async def run(self) -> None:
         """Maintain the change journal and this host's copy of it, until cancelled."""
@@ -87,8 +92,8 @@ class JournalManager:
         async with self._lock:
             # Append pending changes before writing the local copy, so that a host with a full disk still appends them
             # for the other hosts.
-            has_pending = await self._sequence()
-            await self._read_losses()
+            has_pending = await self._append_pending_changes()
+            await self._report_lost_changes()
             is_behind = await self._copy_new_entries()
             return await self._prune() or has_pending or is_behind
 
@@ -106,7 +111,7 @@ class JournalManager:
                 f"the database has lost changes, so hosts can only be removed: {LOST_CHANGES_ADVICE}"
             )
 
-    async def _sequence(self) -> bool:
+    async def _append_pending_changes(self) -> bool:
         is_in_use = await self._journal.read_newest() is not None
         if is_in_use or await SqlFormatLevelRepository(self._database).read_level() >= journal.MIN_FORMAT_LEVEL:
             return await self._journal.sequence_pending_changes(self._clock.now())
@@ -136,17 +141,17 @@ class JournalManager:
             self._report("warning", "journal_copy_ignored", reason="the domain does not list this coordinator")
             return False
         verdict, common_position = await compare_with_journal_copy(self._database, copy, self._host)
-        self._has_reported = verdict is JournalRelation.ROLLED_BACK
-        if verdict is JournalRelation.ROLLED_BACK:
-            await self._read_losses()
+        self._has_reported = verdict is JournalComparisonOutcome.ROLLED_BACK
+        if verdict is JournalComparisonOutcome.ROLLED_BACK:
+            await self._report_lost_changes()
             return False
-        if verdict is JournalRelation.SUPERSEDED:
+        if verdict is JournalComparisonOutcome.SUPERSEDED:
             self._report("warning", "journal_copy_superseded", kept_as=str(await self._copy.set_aside()))
         else:
             await copy.truncate(common_position)
         return True
 
-    async def _read_losses(self) -> None:
+    async def _report_lost_changes(self) -> None:
         losses = self._losses = await summarize_losses(self._database)
         if losses is None:
             self._has_reported = False

@@ -15,7 +15,7 @@ from keystead.core.protocols.module_session.messages import ReadAlarm, TamperAla
 from keystead.errors import FormatError, OperatorError, PeerUnavailable, Refusal, RepositoryError
 from keystead.identifiers import ModuleId
 from keystead.persistence.database import Database
-from keystead.persistence.rewrapping import list_metadata_domain_keys
+from keystead.persistence.rewrapping import list_domain_keys_used_by_metadata
 from keystead.persistence.rotations import read_last_backup
 from keystead.services.coordinator.disk_space import DiskSpaceMonitor, LowDiskSpaceNotice
 from keystead.services.coordinator.installation.coordinator import EventLogger
@@ -58,7 +58,7 @@ POLL_INTERVAL_SECONDS: Final = 1.0
 class TamperMetricRecorder(Protocol):
     """Records the metric for altered key records."""
 
-    def set_altered_count(self, member: str, refused: int) -> None:
+    def set_tamper_rejection_count(self, member: str, refused: int) -> None:
         """Set how many requests a member has rejected since it started because of altered records."""
 
 
@@ -101,7 +101,7 @@ class TamperAlarmMonitor:
         notice = build_alarm_notice(alarm, self._previous.get(alarm.module), names)
         self._previous[alarm.module] = alarm
         if name := names.get(alarm.module):
-            self._meter.set_altered_count(name, alarm.tampered_record_count)
+            self._meter.set_tamper_rejection_count(name, alarm.tampered_record_count)
         if notice is not None:
             self._publish(notice)
 
@@ -131,7 +131,7 @@ class DomainMetrics:
         """Update the metrics of the domain and its members."""
         self._status, self._delayed = status, delayed is not None
 
-    def set_altered_count(self, member: str, refused: int) -> None:
+    def set_tamper_rejection_count(self, member: str, refused: int) -> None:
         """Set how many requests a member has rejected because of altered records."""
         self._altered[member] = refused
 
@@ -141,12 +141,12 @@ class DomainMetrics:
         if status is None:
             return
         yield metrics.DOMAIN_VERSION.sample(status.version)
-        yield metrics.INSTALLATION_VERSION.sample(status.in_flight or 0)
-        yield metrics.INSTALLATION_DELAYED.sample(self._delayed)
+        yield metrics.INSTALLING_DOMAIN_VERSION_METRIC.sample(status.in_flight or 0)
+        yield metrics.DOMAIN_INSTALL_DELAYED_METRIC.sample(self._delayed)
         for module in status.modules:
             if module.name:
                 yield metrics.MEMBER_BLOCKING_INSTALL_GAUGE.sample(module.waited_for, module.name)
-                yield metrics.MEMBER_REACHABLE.sample(module.reachable, module.name)
+                yield metrics.MEMBER_REACHABLE_METRIC.sample(module.reachable, module.name)
                 yield metrics.ALTERED_RECORDS_METRIC.sample(self._altered.get(module.name, 0), module.name)
 
 
@@ -185,7 +185,7 @@ class DomainMonitor:
 async def describe_unreadable_keys(database: Database, ledger: DomainTokenChain) -> str:
     """Return why some keys are unusable after a database restore; empty if all are usable or the query fails."""
     try:
-        found = report_unreadable_keys(await list_metadata_domain_keys(database), ledger.installed[0])
+        found = report_unreadable_keys(await list_domain_keys_used_by_metadata(database), ledger.installed[0])
         return "; ".join(f"{problem}: {next_step}" for problem, next_step in found)
     except RepositoryError:
         return ""

@@ -46,7 +46,7 @@ class RequestHandler:
         if self._levels is not None and isinstance(
             request, coordination.InstallTokenRequest | coordination.AbandonInstallationRequest
         ):
-            await self._levels.require_readable(request)
+            await self._levels.require_format_level_for_request(request)
         return await self._handle_domain_request(request)
 
     async def _handle_domain_request(self, request: coordination.Request) -> coordination.Response:
@@ -81,7 +81,7 @@ class RequestHandler:
         if self._rotations is None:
             raise RotationDenied("domain key rotation is not enabled on this coordinator")
         if isinstance(request, coordination.RotationCommandRequest):
-            return await self._rotations.execute_order(request)
+            return await self._rotations.execute_rotation_command(request)
         return await self._rotations.read_status()
 
     def status(self) -> coordination.DomainStatus:

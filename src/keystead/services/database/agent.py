@@ -103,7 +103,7 @@ class Agent:
                 is_usable = state is not None and state.version >= self._accepted.version
                 try:
                     await self._reconcile(state if is_usable else None, agents)
-                    if self._clients.is_active() or is_upgraded():
+                    if self._clients.uses_per_service_certificates() or is_upgraded():
                         await self._clients.synchronize(self._etcd, self._all_hosts)
                 except PeerUnavailable as error:
                     self._problem = str(error)
@@ -124,7 +124,7 @@ class Agent:
                 await server.fetch(_TERMINATE_UNTRUSTED_SESSIONS, (signers, DATABASE_CLIENT_USER, revoked))
             await asyncio.sleep(POLL_INTERVAL_SECONDS)
 
-    async def take_over_when_stalled(self, server: Queries) -> None:
+    async def run_stalled_primary_failover(self, server: Queries) -> None:
         """Take part in failing over from a PostgreSQL primary that no standby replicates from, until cancelled."""
         await self._takeover.run(self.list_takeover_hosts, lambda: self.monitor.statuses, server)
 
@@ -143,19 +143,27 @@ class Agent:
         while True:
             standings = self.monitor.standings
             with suppress(RepositoryUnavailable, OSError):
-                if await grants.renew():
+                if await grants.grant_if_tables_changed():
                     self._log.info("grants_renewed")
-                if not self._clients.is_active() and "primary" in standings.values() and await grants.has_grants():
+                if (
+                    not self._clients.uses_per_service_certificates()
+                    and "primary" in standings.values()
+                    and await grants.has_grants()
+                ):
                     serving = [host for host in self._all_hosts if standings.get(host.name) not in {"away", "behind"}]
-                    self._clients.activate_if_admitted(serving)
+                    self._clients.activate_if_accepted_by_all_hosts(serving)
             await asyncio.sleep(POLL_INTERVAL_SECONDS)
 
-    async def remove_expired_copies(self, clock: Clock, server: Queries) -> None:
+    async def remove_expired_data_directories(self, clock: Clock, server: Queries) -> None:
         """Delete this host's old PostgreSQL data directories once they exceed the retention limits, until cancelled."""
         while True:
-            copies = await asyncio.to_thread(former_data.list_copies, self._folders.own / files.OLD_DATA_DIRECTORY)
-            expired = former_data.select_expired(copies, clock.now(), shutil.disk_usage(self._folders.own).total)
-            if expired and not await _may_lack_changes(server):
+            copies = await asyncio.to_thread(
+                former_data.list_old_data_directories, self._folders.own / files.OLD_DATA_DIRECTORY
+            )
+            expired = former_data.select_expired_directories(
+                copies, clock.now(), shutil.disk_usage(self._folders.own).total
+            )
+            if expired and not await _may_have_lost_changes(server):
                 for copy in expired:
                     await asyncio.to_thread(shutil.rmtree, copy.path, ignore_errors=True)
                     self._log.info("former_data_removed", path=str(copy.path))
@@ -170,7 +178,7 @@ class Agent:
         return [self._own, *self._other_hosts]
 
     async def _reconcile(self, state: DomainState | None, others: Mapping[str, str]) -> None:
-        responding = set() if state is None else await self._collect_introductions(state, others)
+        responding = set() if state is None else await self._collect_host_announcements(state, others)
         if self._write_certificates():
             await self._etcd.stop()  # etcd reads the certificates only when it starts
         await self._etcd.ensure_running(self._other_hosts)
@@ -180,32 +188,32 @@ class Agent:
             host.name for host in self._other_hosts if any(member.belongs_to(host) for member in members)
         }
         if state is not None:
-            await self._change_members(members, state, responding)
+            await self._update_etcd_membership(members, state, responding)
         self._write_server_configuration()
         await self._update_patroni(is_alone=len(members) == 1)
 
-    async def _collect_introductions(self, state: DomainState, others: Mapping[str, str]) -> set[str]:
+    async def _collect_host_announcements(self, state: DomainState, others: Mapping[str, str]) -> set[str]:
         """Request the address and certificates of each host that is not in etcd; return the hosts that responded."""
         names = sorted(others.keys() - self._hosts_in_etcd)
-        responses = await asyncio.gather(*(self._fetch_introduction(others[name]) for name in names))
+        responses = await asyncio.gather(*(self._fetch_host_announcement(others[name]) for name in names))
         introductions = {
             name: response for name, response in zip(names, responses, strict=True) if response is not None
         }
         for name in introductions.keys() - {other.name for other in self._other_hosts}:
             try:
-                host = database_hosts.accept_introduction(introductions[name], name, state, self._all_hosts)
+                host = database_hosts.accept_host_announcement(introductions[name], name, state, self._all_hosts)
             except Refusal as refusal:
                 self._log.log_throttled("warning", "introduction_refused", host=name, reason=str(refusal))
             else:
                 self._store_accepted_hosts(files.AcceptedHosts(state.version, (*self._accepted.hosts, host)))
         return set(introductions)
 
-    async def _fetch_introduction(self, address: str) -> bytes | None:
+    async def _fetch_host_announcement(self, address: str) -> bytes | None:
         with suppress(PeerUnavailable):
             return await send_one_request(self._network, address, b"?", "another host")
         return None
 
-    async def _change_members(
+    async def _update_etcd_membership(
         self, members: list[database_hosts.EtcdMember], state: DomainState, responding: set[str]
     ) -> None:
         hosts = tuple(database_hosts.list_trusted_hosts(members, self._accepted.hosts, state))
@@ -277,7 +285,7 @@ class Agent:
         _write_if_changed(self._public, files.SERVER_ADDRESSES_FILE, addresses.encode())
 
 
-async def _may_lack_changes(server: Queries) -> bool:
+async def _may_have_lost_changes(server: Queries) -> bool:
     """Return whether this host's database reports lost changes that were not recovered, or cannot be queried."""
     try:
         ((has_table,),) = await server.fetch("SELECT to_regclass('lost_changes') IS NOT NULL")

@@ -20,10 +20,10 @@ from keystead.services.database import files
 from keystead.services.database.etcd import Etcd
 from keystead.services.database.event_log import EventLog
 
-_KEY_PREFIX: Final = "/keystead/clients/"
+_ETCD_KEY_PREFIX: Final = "/keystead/clients/"
 
 
-class ClientRecord(msgspec.Struct, frozen=True):
+class HostCertificatesRecord(msgspec.Struct, frozen=True):
     """The certificates of a host's services, and the host's progress in switching to them."""
 
     certificates: dict[str, bytes]
@@ -39,10 +39,10 @@ class ClientRecord(msgspec.Struct, frozen=True):
         return sha256(b"".join(pem for _, pem in sorted(self.certificates.items())))
 
 
-def decode_record(encoded: bytes, host: DatabaseHostAnnouncement) -> ClientRecord:
+def decode_record(encoded: bytes, host: DatabaseHostAnnouncement) -> HostCertificatesRecord:
     """Decode a host's record; raises FormatError unless each certificate names its service and that host."""
     try:
-        record = msgspec.msgpack.decode(encoded, type=ClientRecord)
+        record = msgspec.msgpack.decode(encoded, type=HostCertificatesRecord)
     except msgspec.DecodeError:
         raise FormatError("the host's record of its client certificates is malformed") from None
     for role, pem in record.certificates.items():
@@ -62,7 +62,7 @@ class ClientCertificates:
         self._disk, self._public = disk, public
         self._log = log
         stored = disk.read(files.CLIENT_RECORDS_FILE)
-        self._records = {} if stored is None else msgspec.msgpack.decode(stored, type=dict[str, ClientRecord])
+        self._records = {} if stored is None else msgspec.msgpack.decode(stored, type=dict[str, HostCertificatesRecord])
 
     def list_trusted(self, hosts: Sequence[DatabaseHostAnnouncement]) -> list[bytes]:
         """Return the client certificates that PostgreSQL must accept."""
@@ -85,37 +85,37 @@ class ClientCertificates:
         Call this only after PostgreSQL was given the result of ``list_trusted``, because the published record tells the
         other hosts that this host's server accepts those certificates.
         """
-        published = await etcd.read_prefix(_KEY_PREFIX)
-        own_record = ClientRecord(
+        published = await etcd.read_prefix(_ETCD_KEY_PREFIX)
+        own_record = HostCertificatesRecord(
             self._read_own_certificates(),
             sorted(record.digest for record in self._records.values()),
-            is_shared_revoked=self.is_active(),
+            is_shared_revoked=self.uses_per_service_certificates(),
         )
         signer, encoded = self._own.signer.hex(), msgspec.msgpack.encode(own_record)
         if published.get(signer) != encoded:
-            await etcd.put(f"{_KEY_PREFIX}{signer}", encoded)
+            await etcd.put(f"{_ETCD_KEY_PREFIX}{signer}", encoded)
         records = self._merge_records(published, hosts)
         if records != self._records:
             self._disk.write(files.CLIENT_RECORDS_FILE, msgspec.msgpack.encode(records))
             self._records = records
 
-    def is_active(self) -> bool:
+    def uses_per_service_certificates(self) -> bool:
         """Return whether each service on this host has switched to its own client certificate, which is permanent."""
-        return self._public.read(service_users.USERS_ACTIVE_MARKER_FILE) is not None
+        return self._public.read(service_users.SERVICE_USERS_ACTIVE_MARKER_FILE) is not None
 
-    def activate_if_admitted(self, serving: Collection[DatabaseHostAnnouncement]) -> None:
+    def activate_if_accepted_by_all_hosts(self, serving: Collection[DatabaseHostAnnouncement]) -> None:
         """Switch this host's services to their own certificates, if every serving host accepts all of them."""
         own_record = self._records.get(self._own.signer.hex())
         if own_record is None or not own_record.certificates.keys() >= service_users.REQUIRED_DATABASE_SERVICES:
             return
         records = [self._records.get(host.signer.hex()) for host in serving]
         if all(record is not None and own_record.digest in record.admitted for record in records):
-            self._public.write(service_users.USERS_ACTIVE_MARKER_FILE, b"")
+            self._public.write(service_users.SERVICE_USERS_ACTIVE_MARKER_FILE, b"")
             self._log.info("service_users_activated")
 
     def _merge_records(
         self, published: Mapping[str, bytes], hosts: Sequence[DatabaseHostAnnouncement]
-    ) -> dict[str, ClientRecord]:
+    ) -> dict[str, HostCertificatesRecord]:
         """Return the record of each host. If the published one is missing or malformed, the stored one stays."""
         records = {}
         for host in hosts:

@@ -15,7 +15,7 @@ _LEADER_ETCD_KEY: Final = "/service/keystead/leader"
 _SYNC_STATE_ETCD_KEY: Final = "/service/keystead/sync"
 _CONFIG_ETCD_KEY: Final = "/service/keystead/config"
 _FAILOVER_ETCD_KEY: Final = "/service/keystead/failover"
-_HISTORY: Final = "/service/keystead/history"
+_TIMELINE_HISTORY_ETCD_KEY: Final = "/service/keystead/history"
 _MEMBERS_ETCD_PREFIX: Final = "/service/keystead/members/"
 _VOTES_ETCD_PREFIX: Final = "/keystead/takeover/votes/"
 _RESERVED_TIMELINE_ETCD_KEY: Final = "/keystead/takeover/timeline"
@@ -37,7 +37,7 @@ class _Member(msgspec.Struct, frozen=True):
     timeline: int | None = None
 
 
-class _HistoryLine(msgspec.Struct, frozen=True, array_like=True):
+class _TimelineHistoryEntry(msgspec.Struct, frozen=True, array_like=True):
     """A promotion in Patroni's history. Further fields are ignored."""
 
     ended_timeline: int
@@ -96,7 +96,10 @@ class EtcdSnapshot:
                 self.decode(_RESERVED_TIMELINE_ETCD_KEY, int) or 0,
                 *(vote.timeline for vote in self.state.votes.values()),
                 *(member.timeline or 0 for member in members),
-                *(line.ended_timeline + 1 for line in self.decode(_HISTORY, list[_HistoryLine]) or ()),
+                *(
+                    line.ended_timeline + 1
+                    for line in self.decode(_TIMELINE_HISTORY_ETCD_KEY, list[_TimelineHistoryEntry]) or ()
+                ),
             ]
         )
 

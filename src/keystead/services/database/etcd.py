@@ -74,7 +74,9 @@ class Etcd:
         self._own = own
         self._folders = folders
         self._data = folders.own / "etcd"
-        self._local = JsonClient(LOOPBACK, LOCAL_ETCD_PORT, own.server_certificate, folders.certificate, folders.key)
+        self._local = JsonClient(
+            LOOPBACK, LOCAL_ETCD_PORT, own.server_certificate, folders.certificate, folders.private_key_path
+        )
         self._process: asyncio.subprocess.Process | None = None
         self._was_started_alone = False
 
@@ -165,7 +167,9 @@ class Etcd:
     async def _fetch_members_to_join(self, others: Iterable[DatabaseHostAnnouncement]) -> Sequence[EtcdMember]:
         folders = self._folders
         for other in others:
-            peer = JsonClient(other.address, ETCD_PORT, other.server_certificate, folders.certificate, folders.key)
+            peer = JsonClient(
+                other.address, ETCD_PORT, other.server_certificate, folders.certificate, folders.private_key_path
+            )
             with suppress(PeerUnavailable):
                 members = [entry.member for entry in await peer.request_json("GET", "/members", list[_PeerApiMember])]
                 # Join only as a member that has never run, which is one without a name. A member that has run before
@@ -182,15 +186,15 @@ class Etcd:
             f"--listen-client-urls={local}",
             f"--advertise-client-urls={local}",
             f"--cert-file={folders.certificate}",
-            f"--key-file={folders.key}",
+            f"--key-file={folders.private_key_path}",
             "--client-cert-auth",
             f"--trusted-ca-file={folders.certificate}",
             f"--listen-peer-urls=https://0.0.0.0:{ETCD_PORT}",
             f"--initial-advertise-peer-urls={format_member_url(self._own)}",
             f"--peer-cert-file={folders.certificate}",
-            f"--peer-key-file={folders.key}",
+            f"--peer-key-file={folders.private_key_path}",
             "--peer-client-cert-auth",
-            f"--peer-trusted-ca-file={folders.servers}",
+            f"--peer-trusted-ca-file={folders.server_certificates_path}",
             # Each certificate is trusted by itself, from whichever address its host connects.
             "--experimental-peer-skip-client-san-verification",
             f"--initial-cluster-token={self._own.domain.hex()}",

@@ -5,7 +5,7 @@ from typing import Final
 
 import msgspec
 
-from keystead.core.database_hosts import AcceptedHost
+from keystead.core.database_hosts import VerifiedDatabaseHost
 from keystead.core.ports import Disk
 
 HOST_ANNOUNCEMENT_FILE: Final = "introduction"
@@ -35,7 +35,7 @@ class AcceptedHosts(msgspec.Struct, frozen=True):
     """The other hosts, and the version of the domain at which the last one was accepted."""
 
     version: int = 0
-    hosts: tuple[AcceptedHost, ...] = ()
+    hosts: tuple[VerifiedDatabaseHost, ...] = ()
 
 
 def read_accepted_hosts(disk: Disk) -> AcceptedHosts:
@@ -60,11 +60,11 @@ class DatabaseDirectories(msgspec.Struct, frozen=True):
         return str(self.own / SERVER_CERTIFICATE_FILE)
 
     @property
-    def key(self) -> str:
+    def private_key_path(self) -> str:
         """The path of the private key for this host's etcd, Patroni and PostgreSQL certificate."""
         return str(self.own / SERVER_PRIVATE_KEY_FILE)
 
     @property
-    def servers(self) -> str:
+    def server_certificates_path(self) -> str:
         """The path of the file with the server certificates of all hosts."""
         return str(self.public / SERVER_CERTIFICATES_FILE)

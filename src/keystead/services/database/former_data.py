@@ -18,7 +18,7 @@ RETENTION_DAYS: Final = 7
 MAX_OLD_DATA_DIRECTORIES: Final = 10
 MAX_DISK_FRACTION: Final = 0.25
 _RETENTION_MS: Final = RETENTION_DAYS * 24 * 3600 * 1000
-_NAME_FORMAT: Final = "%Y%m%dT%H%M%S.%fZ"
+_DIRECTORY_TIMESTAMP_FORMAT: Final = "%Y%m%dT%H%M%S.%fZ"
 _DIRECTORY_NAME_PATTERN: Final = re.compile(r"[0-9]{8}T[0-9]{6}\.[0-9]{6}Z")
 
 
@@ -30,12 +30,12 @@ class OldDataDirectory(msgspec.Struct, frozen=True):
     size_bytes: int
 
 
-def format_name(now_ms: int) -> str:
+def format_old_data_directory_name(now_ms: int) -> str:
     """Return the name, a timestamp, under which a replaced PostgreSQL data directory is kept."""
-    return datetime.fromtimestamp(now_ms / 1000, UTC).strftime(_NAME_FORMAT)
+    return datetime.fromtimestamp(now_ms / 1000, UTC).strftime(_DIRECTORY_TIMESTAMP_FORMAT)
 
 
-def list_paths(folder: Path) -> list[Path]:
+def list_old_data_directory_paths(folder: Path) -> list[Path]:
     """Return the paths of the old PostgreSQL data directories in ``folder``, oldest first.
 
     A directory that an operator has renamed is not listed, and is therefore never deleted.
@@ -43,12 +43,12 @@ def list_paths(folder: Path) -> list[Path]:
     return sorted(path for path in folder.glob("*") if _DIRECTORY_NAME_PATTERN.fullmatch(path.name))
 
 
-def list_copies(folder: Path) -> list[OldDataDirectory]:
+def list_old_data_directories(folder: Path) -> list[OldDataDirectory]:
     """Return the old PostgreSQL data directories in ``folder`` with their ages and sizes, oldest first."""
     copies = []
-    for path in list_paths(folder):
+    for path in list_old_data_directory_paths(folder):
         with suppress(ValueError):
-            time = datetime.strptime(path.name, _NAME_FORMAT).replace(tzinfo=UTC)
+            time = datetime.strptime(path.name, _DIRECTORY_TIMESTAMP_FORMAT).replace(tzinfo=UTC)
             copies.append(OldDataDirectory(path, round(time.timestamp() * 1000), measure_size(path)))
     return copies
 
@@ -63,7 +63,9 @@ def measure_size(directory: Path) -> int:
     return size
 
 
-def select_expired(copies: Sequence[OldDataDirectory], now_ms: int, disk_bytes: int) -> list[OldDataDirectory]:
+def select_expired_directories(
+    copies: Sequence[OldDataDirectory], now_ms: int, disk_bytes: int
+) -> list[OldDataDirectory]:
     """Return the old data directories that exceed the limits on age, number or total size.
 
     ``copies`` must be sorted oldest first. The newest directory expires only by age.

@@ -22,7 +22,7 @@ from keystead.services.database.event_log import EventLog
 from keystead.transport.exchange import send_one_request
 
 POLL_INTERVAL_SECONDS: Final = 1.0
-HANDOVER_INTERVAL_SECONDS: Final = 60.0
+MIN_FAILOVER_INTERVAL_SECONDS: Final = 60.0
 """Minimum time between two attempts to fail over from a primary with a full disk.
 
 If no standby takes over, Patroni restarts the primary, which then serves reads for this long.
@@ -48,10 +48,10 @@ class HealthMonitor:
     def list_samples(self) -> Iterator[metrics.Sample]:
         """Return the metrics, from which ``keystead status`` also learns the state of the database."""
         for host, standing in self.standings.items():
-            yield metrics.DATABASE_SERVER_METRIC.sample(1, host, standing)
+            yield metrics.DATABASE_SERVER_STATE_METRIC.sample(1, host, standing)
         for host, status in self.statuses.items():
             version = status.patroni.version
-            yield metrics.DATABASE_PATRONI_SAFE_METRIC.sample(database_health.is_safe_patroni(version), host, version)
+            yield metrics.PATRONI_VERSION_SAFE_METRIC.sample(database_health.is_safe_patroni(version), host, version)
         for host, disk in self._disks.items():
             yield metrics.DATABASE_DISK_FREE.sample(disk.free_bytes, host)
             yield metrics.OLD_DATA_DIRECTORIES_GAUGE.sample(disk.former_copies, host)
@@ -60,7 +60,7 @@ class HealthMonitor:
         """Return the state of this host's disk."""
         disk = os.statvfs(self._folders.own)
         has_inodes = disk.f_favail > 0 or disk.f_files == 0  # some file systems do not count them
-        copies = former_data.list_paths(self._folders.own / files.OLD_DATA_DIRECTORY)
+        copies = former_data.list_old_data_directory_paths(self._folders.own / files.OLD_DATA_DIRECTORY)
         return DiskStatus(disk.f_bavail * disk.f_frsize if has_inodes else 0, len(copies))
 
     async def watch_servers(self, list_hosts: Callable[[], Sequence[DatabaseHostAnnouncement]]) -> None:
@@ -76,16 +76,16 @@ class HealthMonitor:
         loop, next_handover = asyncio.get_running_loop(), 0.0
         while True:
             agents = list_agents()
-            responses = await asyncio.gather(*map(self._fetch_disk, agents.values()))
+            responses = await asyncio.gather(*map(self._fetch_disk_status, agents.values()))
             disks = {host: disk for host, disk in zip(agents, responses, strict=True) if disk is not None}
             self._disks = disks | {self._own.name: self.measure_disk()}
             is_due = loop.time() >= next_handover
-            if is_due and database_health.should_hand_over(self._own.name, self.standings, self._disks):
-                next_handover = loop.time() + HANDOVER_INTERVAL_SECONDS
+            if is_due and database_health.should_switch_primary(self._own.name, self.standings, self._disks):
+                next_handover = loop.time() + MIN_FAILOVER_INTERVAL_SECONDS
                 await self._stop_postgresql()
             await asyncio.sleep(POLL_INTERVAL_SECONDS)
 
-    async def _fetch_disk(self, address: str) -> DiskStatus | None:
+    async def _fetch_disk_status(self, address: str) -> DiskStatus | None:
         with suppress(PeerUnavailable, msgspec.DecodeError):
             response = await send_one_request(self._network, address, DISK_STATUS_REQUEST, "another host")
             return msgspec.msgpack.decode(response, type=DiskStatus)

@@ -87,7 +87,7 @@ def build_configuration(
     ``servers`` is the path of the trusted server certificates. Patroni reloads that file only when the path changes,
     not when its content does.
     """
-    tls = {"certfile": folders.certificate, "keyfile": folders.key}
+    tls = {"certfile": folders.certificate, "keyfile": folders.private_key_path}
     settings = {
         "scope": "keystead",
         "name": own.name,
@@ -99,14 +99,14 @@ def build_configuration(
             "verify_client": "required",
             **tls,
         },
-        "ctl": {"cacert": folders.servers, **tls},
+        "ctl": {"cacert": folders.server_certificates_path, **tls},
         "etcd3": {
             "hosts": [f"{LOOPBACK}:{LOCAL_ETCD_PORT}"],
             "use_proxies": True,  # look for no others
             "protocol": "https",
             "cacert": folders.certificate,
             "cert": folders.certificate,
-            "key": folders.key,
+            "key": folders.private_key_path,
         },
         "watchdog": {"mode": "off"},
         "tags": {"nostream": is_fenced},
@@ -134,9 +134,9 @@ def is_configured_as_fenced(stored: bytes | None) -> bool:
 def _build_postgresql_section(own: DatabaseHostAnnouncement, folders: DatabaseDirectories) -> dict[str, Any]:
     tls = {
         "sslmode": "verify-full",
-        "sslrootcert": folders.servers,
+        "sslrootcert": folders.server_certificates_path,
         "sslcert": folders.certificate,
-        "sslkey": folders.key,
+        "sslkey": folders.private_key_path,
     }
     clients = [DATABASE_CLIENT_USER, *map(service_users.format_user_name, service_users.DATABASE_SERVICES)]
     return {
@@ -175,7 +175,7 @@ def _build_postgresql_section(own: DatabaseHostAnnouncement, folders: DatabaseDi
             "ssl": "on",
             "ssl_min_protocol_version": "TLSv1.3",
             "ssl_cert_file": folders.certificate,
-            "ssl_key_file": folders.key,
+            "ssl_key_file": folders.private_key_path,
             "ssl_ca_file": str(folders.own / CLIENT_CERTIFICATES_FILE),
             "wal_sender_timeout": "5s",  # how long commits wait for a synchronous standby that has vanished
             "wal_receiver_timeout": "10s",  # how long a standby counts as streaming after its primary has gone silent
@@ -201,7 +201,9 @@ class StatusProbe:
 
     def _make_client(self, host: DatabaseHostAnnouncement) -> JsonClient:
         folders = self._folders
-        return JsonClient(host.address, PATRONI_PORT, host.server_certificate, folders.certificate, folders.key)
+        return JsonClient(
+            host.address, PATRONI_PORT, host.server_certificate, folders.certificate, folders.private_key_path
+        )
 
     async def _fetch_status(self, server: JsonClient) -> ServerStatus | None:
         try:
@@ -215,7 +217,9 @@ class Patroni:
 
     def __init__(self, own: DatabaseHostAnnouncement, folders: DatabaseDirectories) -> None:
         self._name = own.name
-        self._local = JsonClient(LOOPBACK, PATRONI_PORT, own.server_certificate, folders.certificate, folders.key)
+        self._local = JsonClient(
+            LOOPBACK, PATRONI_PORT, own.server_certificate, folders.certificate, folders.private_key_path
+        )
 
     async def reload(self) -> None:
         """Make Patroni reread its configuration, and PostgreSQL its certificates."""

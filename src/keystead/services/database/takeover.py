@@ -13,9 +13,9 @@ from typing import Final
 
 from keystead.core.database_health import ServerStatus
 from keystead.core.database_takeover import (
-    SKIPPED_TIMELINES,
+    TIMELINES_SKIPPED_ON_PROMOTION,
     TakeoverVote,
-    choose_successor,
+    choose_standby_to_promote,
     is_disconnected_standby,
     list_voters,
 )
@@ -103,7 +103,7 @@ class TakeoverParticipant:
         self._stalled_polls = (self._stalled_polls + 1) % (POLLS_BEFORE_FENCING + MAX_FENCED_POLLS) if is_stalled else 0
         if self._stalled_polls >= POLLS_BEFORE_FENCING:
             self.is_fenced = True
-            if await self._vote(snapshot, server) and choose_successor(state, voters, statuses) == self._host:
+            if await self._vote(snapshot, server) and choose_standby_to_promote(state, voters, statuses) == self._host:
                 await self._take_over(snapshot, voters)
         elif self.is_fenced or self._host in state.votes:
             # Withdraw the vote before streaming again. Otherwise this server could confirm a commit while a takeover
@@ -142,7 +142,7 @@ class TakeoverParticipant:
 
     async def _take_over(self, snapshot: EtcdSnapshot, voters: Collection[str]) -> None:
         state = snapshot.state
-        last_skipped = snapshot.find_highest_timeline() + SKIPPED_TIMELINES
+        last_skipped = snapshot.find_highest_timeline() + TIMELINES_SKIPPED_ON_PROMOTION
         self._timelines.stage(state.votes[self._host].timeline + 1, last_skipped)
         if await self._records.take_over(snapshot, voters, last_skipped + 1):
             self._log.log_throttled("warning", "standby_taking_over", former_primary=state.last_primary, voters=voters)

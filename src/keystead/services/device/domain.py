@@ -32,16 +32,16 @@ class DomainTracker:
         state, known_hash = self._refresh()
         if domain_token.hash_token(token) == known_hash:
             return
-        successor = succession.verify_successor(state, known_hash, token, None)
-        promise.require_promises(state, known_hash, successor, promises)
+        successor = succession.verify_next_token(state, known_hash, token, None)
+        promise.require_install_promises(state, known_hash, successor, promises)
         self._newest = successor.state, successor.hash
 
     def get_device_key(self, module: ModuleId) -> bytes:
         """Return the modulus of the RSA key in a member's device; raises NotExportable if it has none."""
         member = self._refresh()[0].find_member(module)
-        if member is None or not member.device_key:
+        if member is None or not member.hsm_rsa_modulus:
             raise NotExportable("domain keys leave a device only for devices of the domain's members")
-        return member.device_key
+        return member.hsm_rsa_modulus
 
     def _refresh(self) -> tuple[DomainState, bytes]:
         published = self._read_published()

@@ -28,12 +28,18 @@ _RSA_PUBLIC_EXPONENT: Final = b"\x01\x00\x01"
 _ROOT_SECRET_TEMPLATE: Final[Template] = {Attribute.SENSITIVE: True, Attribute.EXTRACTABLE: False}
 _SHARED_KEY_TEMPLATE: Final[Template] = {Attribute.SENSITIVE: True, Attribute.EXTRACTABLE: True}
 """Extractable means that the key can be wrapped for other members. It still cannot be read."""
-_FORBIDDEN_USES: Final = (Attribute.ENCRYPT, Attribute.DECRYPT, Attribute.WRAP, Attribute.UNWRAP, Attribute.DERIVE)
+_FORBIDDEN_KEY_USAGE_ATTRIBUTES: Final = (
+    Attribute.ENCRYPT,
+    Attribute.DECRYPT,
+    Attribute.WRAP,
+    Attribute.UNWRAP,
+    Attribute.DERIVE,
+)
 """No secret may allow these uses. ``DERIVE`` could extract parts of it."""
 _TEMPLATE_VARIANTS: Final[tuple[Template, ...]] = (
     {},
     # AWS CloudHSM rejects attributes that a generic secret cannot have, even if they are false.
-    dict.fromkeys((*_FORBIDDEN_USES, Attribute.VERIFY), DEFAULT),
+    dict.fromkeys((*_FORBIDDEN_KEY_USAGE_ATTRIBUTES, Attribute.VERIFY), DEFAULT),
     # YubiHSM 2 has one key type per hash function, which implies the length.
     {Attribute.KEY_TYPE: KeyType.SHA512_HMAC, Attribute.VALUE_LEN: DEFAULT},
 )
@@ -318,7 +324,7 @@ def _create_with_accepted_template(make: Callable[[Template], Any]) -> KeyObject
 
 def _require_key_restricted_to_mac(key: Any) -> KeyObject:  # noqa: ANN401 - its class depends on its attributes
     """Return the secret, or destroy it and raise AttributeValueInvalid if the device allows any other use of it."""
-    if any(key.get_attributes(_FORBIDDEN_USES).values()):
+    if any(key.get_attributes(_FORBIDDEN_KEY_USAGE_ATTRIBUTES).values()):
         key.destroy()
         raise exceptions.AttributeValueInvalid
     secret: KeyObject = key

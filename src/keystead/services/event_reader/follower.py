@@ -53,7 +53,7 @@ class TrailFollower:
         self.complete_until_ms = 0
         """The Unix time at which the index last had everything that the module had written."""
 
-    async def fetch_account_end(self, account: str) -> bytes:
+    async def fetch_signed_account_chain_head(self, account: str) -> bytes:
         """Return the module's signed position of an account's last audit record; raises PeerUnavailable, Refusal."""
         return (
             await query_audit_trail(
@@ -105,7 +105,7 @@ class TrailFollower:
             self._index.reset_module(module, _INITIAL_POSITION)
         self.module, self._position, self._incomplete_block = module, stored or _INITIAL_POSITION, b""
         self._accounts = AccountHashChainTracker(
-            2, self._index.get_account_ends(module) if self._position.part == 1 else {}
+            2, self._index.get_account_hash_chain_heads(module) if self._position.part == 1 else {}
         )
         self._is_indexed = True
 
@@ -133,7 +133,7 @@ class TrailFollower:
                         return
                     has_earlier = block.uses > 0
                 case AccountHashChainHeadsBlock():
-                    self._check_account_ends(response.module, block)
+                    self._check_account_chain_heads(response.module, block)
                 case AccountBlock():
                     records += block.accounts
                 case RecordBlock() if position.part == 1:
@@ -152,7 +152,7 @@ class TrailFollower:
         self._accounts.commit_block(0)
         return block.accounts if isinstance(block, AccountBlock) else ()
 
-    def _check_account_ends(self, module: ModuleId, listed: AccountHashChainHeadsBlock) -> None:
+    def _check_account_chain_heads(self, module: ModuleId, listed: AccountHashChainHeadsBlock) -> None:
         """Discard the module's indexed events if this reader's per-account hash chains differ from the module's.
 
         Audit files of format version 1 have no per-account chains, so the reader and the module each compute them. The

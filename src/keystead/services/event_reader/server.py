@@ -12,15 +12,15 @@ from keystead.core.audit.lookup import filter_by_attribute
 from keystead.core.domain.state import DomainState
 from keystead.core.metrics import EVENT_INDEX_LAG, Sample
 from keystead.core.ports import Clock, Network
-from keystead.core.protocols.event_counts import COUNT_PERMIT_CODEC, COUNTS_CODEC, CountQuery, TrailCounts
+from keystead.core.protocols.event_counts import COUNT_AUTHORIZATION_CODEC, COUNTS_CODEC, AuditTrailCounts, CountQuery
 from keystead.core.protocols.event_lookup import (
-    PERMIT_CODEC,
+    LOOKUP_AUTHORIZATION_CODEC,
     RESPONSE_CODEC,
-    STATEMENT_CODEC,
-    EventPage,
+    SIGNED_CHAIN_HEAD_CODEC,
+    AuditTrailEvents,
+    EventPageRequest,
     EventQuery,
     PageToken,
-    TrailEvents,
     decode_page_token,
 )
 from keystead.core.protocols.signed import get_active_member_keys, verify_module_message
@@ -105,7 +105,10 @@ class EventReader:
     async def _enforce_retention(self) -> None:
         while True:
             with suppress(sqlite3.Error, OSError):  # retried in the next round
-                while self._retention.has_expired(usage := self._index.usage(), self._clock.now()) and usage.oldest:
+                while (
+                    self._retention.has_expired(usage := self._index.get_disk_usage(), self._clock.now())
+                    and usage.oldest
+                ):
                     self._index.remove_oldest()
                     await asyncio.sleep(0)
             await asyncio.sleep(CLEANUP_INTERVAL_SECONDS)
@@ -126,9 +129,11 @@ class EventReader:
         """Return the events or counts for a query that a module has authorized by signing it; raises Refusal."""
         members, now = get_active_member_keys(self._state()), self._clock.now()
         try:
-            query = verify_module_message(COUNT_PERMIT_CODEC, permit, members, now).query
+            query = verify_module_message(COUNT_AUTHORIZATION_CODEC, permit, members, now).query
         except FormatError:
-            return await self._look_up_events(verify_module_message(PERMIT_CODEC, permit, members, now).page)
+            return await self._look_up_events(
+                verify_module_message(LOOKUP_AUTHORIZATION_CODEC, permit, members, now).page
+            )
         modules = self._find_modules(query.account).items()
         counts = await asyncio.gather(*[self._count_events(module, follower, query) for module, follower in modules])
         return COUNTS_CODEC.encode(tuple(counts))
@@ -139,13 +144,15 @@ class EventReader:
         modules = sorted(followers.keys() | self._index.list_modules(account))
         return {module: followers.get(module) for module in modules}
 
-    async def _count_events(self, module: ModuleId, follower: TrailFollower | None, query: CountQuery) -> TrailCounts:
+    async def _count_events(
+        self, module: ModuleId, follower: TrailFollower | None, query: CountQuery
+    ) -> AuditTrailCounts:
         statement = await self._catch_up_account(follower, module, query.account)
         totals = self._index.count_events(module, query)
         since, until = self._get_time_range(module, follower, query.account)
-        if statement and not STATEMENT_CODEC.decode(statement).end.uses:
+        if statement and not SIGNED_CHAIN_HEAD_CODEC.decode(statement).end.uses:
             since = 0  # the account never used this module, so none of its events can have been removed
-        return TrailCounts(
+        return AuditTrailCounts(
             module=module,
             statement=statement,
             since=max(since, totals.since),
@@ -157,7 +164,7 @@ class EventReader:
             keys_since=totals.keys_since,
         )
 
-    async def _look_up_events(self, page: EventPage) -> bytes:
+    async def _look_up_events(self, page: EventPageRequest) -> bytes:
         token, modules = decode_page_token(page), self._find_modules(page.query.account).items()
         found = await asyncio.gather(
             *[self._collect_events(module, follower, page, token) for module, follower in modules]
@@ -169,18 +176,18 @@ class EventReader:
         return response
 
     async def _collect_events(
-        self, module: ModuleId, follower: TrailFollower | None, page: EventPage, token: PageToken
-    ) -> TrailEvents:
+        self, module: ModuleId, follower: TrailFollower | None, page: EventPageRequest, token: PageToken
+    ) -> AuditTrailEvents:
         query = page.query
         last = next((position.end.uses for position in token.places if position.module == module), None)
         statement = await self._catch_up_account(follower, module, query.account)
         if last is None:
             last = self._index.find_record_number_at(module, query.account, min(token.latest, query.end))
             if statement:  # newer events are left for the next request
-                last = min(last, STATEMENT_CODEC.decode(statement).end.uses)
+                last = min(last, SIGNED_CHAIN_HEAD_CODEC.decode(statement).end.uses)
         uses, has_more = self._select_records(module, query, last, page.limit)
         since, until = self._get_time_range(module, follower, query.account)
-        return TrailEvents(module, statement, since if last else 0, until, uses, has_more)
+        return AuditTrailEvents(module, statement, since if last else 0, until, uses, has_more)
 
     def _get_time_range(self, module: ModuleId, follower: TrailFollower | None, account: str) -> tuple[int, int]:
         """Return the period for which the index has an account's events. The start is 0 if none were removed."""
@@ -196,8 +203,8 @@ class EventReader:
         if follower is not None:
             with suppress(PeerUnavailable, Refusal, sqlite3.Error, TimeoutError):
                 async with asyncio.timeout(CATCH_UP_TIMEOUT_SECONDS):
-                    statement = await follower.fetch_account_end(account)
-                    end = STATEMENT_CODEC.decode(statement).end
+                    statement = await follower.fetch_signed_account_chain_head(account)
+                    end = SIGNED_CHAIN_HEAD_CODEC.decode(statement).end
                     if self._index.get_last_record_number(module, account) != end.uses:
                         await follower.catch_up()
                     return statement
@@ -222,7 +229,7 @@ class EventReader:
             uses = ACCOUNT_RECORDS_CODEC.decode(encoded)
             wanted = _encode_matching_records(module, uses, query, last) if query.attribute else [encoded]
             found += wanted
-            events += len(wanted) if query.attribute else min(uses.last, last) - uses.before.uses
+            events += len(wanted) if query.attribute else min(uses.last_sequence_number, last) - uses.before.uses
             size += sum(map(len, wanted))
             if is_older:
                 break

@@ -80,7 +80,9 @@ class IssuerClient:
                 headers["Authorization"] = f"Bearer {_read_bearer_token(token_file)}"
             with self._http.request("GET", url, None, headers) as response:
                 if response.status != HTTPStatus.OK:
-                    raise PeerUnavailable(f"{url} responds with status {response.status}{_advise(response.status)}")
+                    raise PeerUnavailable(
+                        f"{url} responds with status {response.status}{_get_hint_for_status(response.status)}"
+                    )
                 return response.read()
         except ssl.SSLCertVerificationError as error:
             raise PeerUnavailable(
@@ -110,7 +112,7 @@ def _read_bearer_token(path: str) -> str:
     return token.decode()
 
 
-def _advise(status: int) -> str:
+def _get_hint_for_status(status: int) -> str:
     if status in {HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN}:
         return ": if it requires a token, check bearer_token_files in fetcher.toml"
     return ""

@@ -20,7 +20,7 @@ from keystead.services.frontend.stages.cross_region import CrossRegionStage
 from keystead.services.frontend.stages.principals import replace_ids_with_arns, resolve_named_principals
 from keystead.services.frontend.stages.receive import receive_request
 from keystead.services.frontend.stages.render import KMS_INTERNAL_ERROR, render_error, render_response, to_client_error
-from keystead.services.frontend.stages.signed_aliases import wait_for_next_signature_time
+from keystead.services.frontend.stages.signed_aliases import delay_after_signed_alias_change
 from keystead.transport.http import cross_origin, health
 from keystead.transport.http.messages import HttpRequest, HttpResponse, Responder
 from keystead.transport.replies import ensure_task, run_without_task
@@ -99,14 +99,14 @@ class KmsApplication:
                 request_id = admitted.authenticated.request_id
             executed = await self._get_executor(authenticated.region).execute(admitted)
             if received_request.operation.has_extra_stages:
-                executed = await self._run_extra_stages(signed, admitted, executed)
+                executed = await self._run_post_execution_stages(signed, admitted, executed)
             client.respond(render_response(executed, request_id))
             failure = executed.outcome.code
         except Exception as error:  # noqa: BLE001 - the client gets a response, and other requests continue
             failure = self._send_error(client, error, request_id or self._request_ids.generate())
         self._meter.record_request(operation, failure, started)
 
-    async def _run_extra_stages(
+    async def _run_post_execution_stages(
         self, signed: AuthenticationRequest, admitted: AdmittedRequest, executed: ExecutedRequest
     ) -> ExecutedRequest:
         """Run the stages that follow the module's execution, and return the final outcome."""
@@ -114,7 +114,7 @@ class KmsApplication:
             executed = await self._cross_region_stage.complete(signed, admitted, executed)
         if admitted.operation.is_permit:
             executed = await self._get_post_authorization_stage(admitted).complete(admitted, executed)
-        await wait_for_next_signature_time(admitted, executed)
+        await delay_after_signed_alias_change(admitted, executed)
         return await replace_ids_with_arns(signed, admitted, executed, self._authentication)
 
     def _send_error(

@@ -12,7 +12,7 @@ from typing import Final, Protocol
 from keystead.core.keys.repository import SealedMetadataReader
 from keystead.core.protocols.key_store_requests import KeyBinding, parse_key_bindings_to_report
 from keystead.core.protocols.module_session.messages import (
-    BoundKeysReport,
+    KeyStoreKeyStatesResponse,
     ReportBoundKeys,
     Request,
     Response,
@@ -71,7 +71,7 @@ class KeyStoreKeyStateReporter:
         Raises RepositoryUnavailable, PeerUnavailable, FormatError, or a module's Refusal.
         """
         call = ReportBoundKeys(tuple([(binding, await self._read_metadata_record(binding)) for binding in bindings]))
-        request = expect_response(BoundKeysReport, await self._modules.control(call)).request
+        request = expect_response(KeyStoreKeyStatesResponse, await self._modules.control(call)).request
         return parse_key_bindings_to_report(await self._key_stores.send_request(request))
 
     async def _read_metadata_record(self, binding: KeyBinding) -> bytes:

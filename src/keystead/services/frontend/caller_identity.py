@@ -19,7 +19,10 @@ from keystead.services.frontend.stages.render import STATUS_OK, to_client_error
 from keystead.transport.http.messages import HttpRequest, HttpResponse, encode_response_head
 
 _ACTION: Final = "GetCallerIdentity"
-_EXPECTED_PARAMETERS: Final = [f"Action={_ACTION}".encode(), f"Version={decoding.API_VERSIONS[decoding.STS]}".encode()]
+_EXPECTED_PARAMETERS: Final = [
+    f"Action={_ACTION}".encode(),
+    f"Version={decoding.API_VERSIONS[decoding.STS_SERVICE_NAME]}".encode(),
+]
 
 
 def check_operation(body: bytes) -> None:
@@ -52,14 +55,16 @@ def render_identity_response(authenticated: AuthenticatedRequest) -> HttpRespons
     claims, request_id = read_unverified_claims(authenticated.proof), _format_id(authenticated.request_id)
     user_id = claims.context.get("aws:userid", claims.account)  # a root user has the account id
     content = render_caller_identity(claims.principal, user_id, claims.account)
-    return _build_response(STATUS_OK, rendering.render_response(decoding.STS, _ACTION, content, request_id), request_id)
+    return _build_response(
+        STATUS_OK, rendering.render_response(decoding.STS_SERVICE_NAME, _ACTION, content, request_id), request_id
+    )
 
 
 def render_error_response(error: Exception, request_id: bytes) -> HttpResponse:
     """Return the response to a failed request. It reveals nothing about internal errors."""
     client_error, text_id = to_client_error(error), _format_id(request_id)
     name = rendering.translate_authentication_error_code(client_error.code)
-    body = rendering.render_error(decoding.STS, name, client_error.message, text_id)
+    body = rendering.render_error(decoding.STS_SERVICE_NAME, name, client_error.message, text_id)
     return _build_response(rendering.get_error_status(name), body, text_id)
 
 

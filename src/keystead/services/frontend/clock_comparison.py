@@ -61,9 +61,9 @@ class ClockMonitor:
         for name, host in self._hosts.items():
             if host is not None:
                 yield metrics.HOST_CLOCK_OFFSET.sample(host.offset.minimum_offset / 1000, name)
-                yield metrics.HOST_READY.sample(host.is_ready, name)
+                yield metrics.HOST_READY_METRIC.sample(host.is_ready, name)
                 if host.certificate_expires is not None:
-                    yield metrics.HOST_CERTIFICATE_EXPIRES.sample(host.certificate_expires, name)
+                    yield metrics.HOST_CERTIFICATE_EXPIRY_METRIC.sample(host.certificate_expires, name)
         if self._database is not None:
             yield metrics.DATABASE_CLOCK_OFFSET.sample(self._database.minimum_offset / 1000)
 
@@ -76,7 +76,7 @@ class ClockMonitor:
             await self._signal_readiness(is_ready=await is_ready())
             if certificate_expires is not None and self._readiness_connection.channel is not None:
                 with suppress(FormatError):  # OpenSSL accepts some certificates that we cannot parse
-                    report = MonitoringReport("", (metrics.CERTIFICATE_EXPIRES.sample(certificate_expires()),))
+                    report = MonitoringReport("", (metrics.CERTIFICATE_EXPIRY_METRIC.sample(certificate_expires()),))
                     self._readiness_connection.channel.send(REPORT_CODEC.encode(report))
             await asyncio.sleep(COMPARISON_INTERVAL_SECONDS)
 
@@ -95,7 +95,7 @@ class ClockMonitor:
         if time is None:
             return None
         ahead = self._compute_offset(sent_at_ms, started, round(time * 1000))
-        return HostClockReport(ahead, not report.problem, report.get_timestamp(metrics.CERTIFICATE_EXPIRES))
+        return HostClockReport(ahead, not report.problem, report.get_timestamp(metrics.CERTIFICATE_EXPIRY_METRIC))
 
     async def _query_database(self) -> ClockOffset | None:
         if self._database_time is None:

@@ -74,7 +74,7 @@ class Replicator:
         """Schedule the replication of the keys in a stored change."""
         for key in change.keys:
             if key.key_id.startswith(MULTI_REGION_PREFIX):
-                self._mark_due(key.key_id)
+                self._schedule_key(key.key_id)
 
     async def schedule_and_wait(self, change: KeyTransaction) -> None:
         """Schedule like ``schedule``, and wait briefly for the first attempt to replicate any new replica.
@@ -95,25 +95,27 @@ class Replicator:
             tasks.create_task(self._poll())
             while True:
                 await self._has_due.wait()
-                if not await self.replicate_due():
+                if not await self.replicate_scheduled_keys():
                     await asyncio.sleep(RETRY_INTERVAL_SECONDS)
 
-    async def replicate_due(self) -> bool:
+    async def replicate_scheduled_keys(self) -> bool:
         """Replicate all scheduled keys. Keys that fail are scheduled again; return False if there are any."""
         due, self._due = self._due, {}
         self._has_due.clear()
         failed = [key_id for key_id in due if not await self._replicate(key_id)]
         for key_id in failed:
-            self._mark_due(key_id)
+            self._schedule_key(key_id)
         if not failed:
             self._reported.clear()
         return not failed
 
-    async def find_pending(self) -> bool:
+    async def schedule_pending_keys(self) -> bool:
         """Schedule every key that has unreplicated changes; return False if a region could not be polled."""
-        return None not in [await self._try_step(self._find_in_region(access)) for access in self._regions.values()]
+        return None not in [
+            await self._try_step(self._schedule_pending_in_region(access)) for access in self._regions.values()
+        ]
 
-    async def _find_in_region(self, access: RegionResources) -> bool:
+    async def _schedule_pending_in_region(self, access: RegionResources) -> bool:
         """Schedule replication for the keys that a region's repository marks as pending, if a module confirms it."""
         after = KeyId("")
         while page := await access.reader.list_metadata_pending_replication(after, PAGE_SIZE):
@@ -123,14 +125,14 @@ class Replicator:
                 raise FormatError("unexpected response from the module to FindPendingReplication")
             for (key_id, _), found in zip(page, response.found, strict=True):
                 if found:
-                    self._mark_due(key_id)
+                    self._schedule_key(key_id)
         return True
 
     async def _poll(self) -> None:
         backoff = Backoff(RETRY_INTERVAL_SECONDS, POLL_INTERVAL_SECONDS)
         while True:  # the first delay also gives the modules time to connect
             await asyncio.sleep(backoff.next_delay())
-            if await self.find_pending():
+            if await self.schedule_pending_keys():
                 backoff = Backoff(POLL_INTERVAL_SECONDS, POLL_INTERVAL_SECONDS)
 
     def _report_once(self, error: KeysteadError) -> None:
@@ -139,7 +141,7 @@ class Replicator:
             self._reported.add(cause)
             self._report(cause)
 
-    def _mark_due(self, key_id: KeyId) -> None:
+    def _schedule_key(self, key_id: KeyId) -> None:
         self._due[key_id] = None
         self._has_due.set()
 
@@ -169,7 +171,7 @@ class Replicator:
         if written.change is not None:
             return [True]
         return [
-            await self._try_step(self._exchange(key_id, message, region, recipient))
+            await self._try_step(self._exchange_messages(key_id, message, region, recipient))
             for recipient, message in written.replication_messages.items()
         ]
 
@@ -196,7 +198,9 @@ class Replicator:
             await _write_change(access, response.change)
         return response
 
-    async def _exchange(self, key_id: KeyId, replication_message: bytes, sender: Region, recipient: Region) -> bool:
+    async def _exchange_messages(
+        self, key_id: KeyId, replication_message: bytes, sender: Region, recipient: Region
+    ) -> bool:
         """Deliver a message and the replies to it; return whether a key changed."""
         changed = False
         for _ in range(MAX_REPLICATION_ROUNDS):

@@ -57,7 +57,7 @@ class RequestMetrics:
             if succeeded := sum(durations.counts) - failed:
                 outcomes[operation, "success"] = succeeded
         for (operation, outcome), count in outcomes.items():
-            yield metrics.REQUESTS.sample(count, operation, outcome)
+            yield metrics.FRONT_END_REQUESTS_METRIC.sample(count, operation, outcome)
         for error, count in errors.items():
             yield metrics.REQUEST_ERRORS.sample(count, error)
 

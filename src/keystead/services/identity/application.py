@@ -20,7 +20,9 @@ from keystead.transport.replies import ensure_task, run_without_task
 
 HTTP_REJECTIONS: Final = build_rejection_responses(
     rendering.CONTENT_TYPE,
-    lambda code, message: rendering.render_error(decoding.STS, code.removesuffix("Exception"), message, ""),
+    lambda code, message: rendering.render_error(
+        decoding.STS_SERVICE_NAME, code.removesuffix("Exception"), message, ""
+    ),
 )
 """The responses to requests that violate the HTTP protocol."""
 _API_PATH: Final = b"/"
@@ -76,7 +78,7 @@ class IdentityApplication:
             client.respond(health.build_response({}, is_healthy=True))
         elif cross_origin.is_preflight(request):
             client.respond(cross_origin.build_preflight_response(request, self._request_ids.generate()))
-        elif not _is_form_post(request) and not _has_form_in_url(request):
+        elif not _is_form_post(request) and not _has_only_query_parameters(request):
             self._send_error(client, "InvalidAction", "Send a form with POST to the path /.")
         elif self._is_signed_for_other_host(request):
             host = request.get_header(request.names.host)[:_MAX_SHOWN_HOST_BYTES].decode("ascii", "replace")
@@ -127,7 +129,7 @@ class IdentityApplication:
 
     def _send_error(self, client: Responder, name: str, message: str) -> None:
         request_id = self._request_ids.generate()
-        body = rendering.render_error(decoding.STS, name, message, format_request_id(request_id).decode())
+        body = rendering.render_error(decoding.STS_SERVICE_NAME, name, message, format_request_id(request_id).decode())
         self._send_response(client, rendering.get_error_status(name), request_id, body)
 
     def _send_response(self, client: Responder, status: int, request_id: bytes, body: bytes) -> None:
@@ -151,7 +153,7 @@ def _is_form_post(request: HttpRequest) -> bool:
     return content_type == _CONTENT_TYPE and request.method == b"POST" and request.path == _API_PATH
 
 
-def _has_form_in_url(request: HttpRequest) -> bool:
+def _has_only_query_parameters(request: HttpRequest) -> bool:
     """Whether all parameters are in the URL. The authentication service allows that for one operation only."""
     return (
         request.method in {b"GET", b"POST"} and request.path == _API_PATH and bool(request.query) and not request.body

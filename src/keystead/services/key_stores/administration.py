@@ -54,7 +54,7 @@ class KeyStoreManager:
         """Perform an operation and return its response; raises ServiceError, KeyStoreError, ProofReplayed."""
         request = decode_request(signed.operation, signed.content)
         if signed.operation != _DESCRIBE_OPERATION:
-            self._registry.consume_proof(signed.proof, signed.expires, self._clock.now())
+            self._registry.record_request_id(signed.proof, signed.expires, self._clock.now())
         return encode_response_body(await self._operations[signed.operation](signed, request))
 
     def fail_interrupted_connections(self) -> None:

@@ -113,7 +113,7 @@ class XksBackend(KeyStoreBackend):
             plaintext=request.content,
             additional_authenticated_data=request.resource.encode(),
         )
-        return xks_proxy.extract_outer_layer(
+        return xks_proxy.extract_outer_ciphertext(
             payload,
             await self._call(store, request, f"keys/{request.key}/encrypt", payload, xks_proxy.XksEncryptResponse),
         ).encode()

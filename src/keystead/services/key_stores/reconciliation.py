@@ -13,15 +13,15 @@ from typing import Final, TypeAlias
 from keystead.core.key_stores.store import (
     KeyStore,
     KeyStoreError,
-    apply_statuses,
-    iter_live_bindings,
+    apply_reported_key_states,
+    iter_backing_keys_in_use,
     list_orphaned_keys,
-    unbind_keys,
+    unbind_backing_keys,
 )
 from keystead.core.ports import Clock
 from keystead.core.protocols.key_store_requests import (
     BINDING_STATUSES_CODEC,
-    BINDINGS_CODEC,
+    KEY_BINDINGS_CODEC,
     KeyBinding,
     KeyStoreRequest,
 )
@@ -57,12 +57,14 @@ class Reconciler:
             stores[name] for name in dict.fromkeys(status.binding.store for status in statuses) if name in stores
         ]
         changed = [
-            after for store in reported if (after := apply_statuses(store, statuses, self._clock.now())) is not store
+            after
+            for store in reported
+            if (after := apply_reported_key_states(store, statuses, self._clock.now())) is not store
         ]
         if changed:
             self._registry.put(*changed)
             self._stores_changed.set()
-        return BINDINGS_CODEC.encode(tuple(islice(self._remaining_bindings, PAGE_SIZE)) or self._start_round())
+        return KEY_BINDINGS_CODEC.encode(tuple(islice(self._remaining_bindings, PAGE_SIZE)) or self._start_round())
 
     async def run(self) -> None:
         """Keep destroying HSM keys whose KMS keys were deleted or shredded, until the task is cancelled."""
@@ -92,13 +94,13 @@ class Reconciler:
         current = self._registry.stores.get(store.id)
         if destroyed and current is not None:
             try:
-                self._registry.put(unbind_keys(current, *destroyed))
+                self._registry.put(unbind_backing_keys(current, *destroyed))
             except OSError as error:  # the next attempt repeats it, which is harmless
                 self._report(destroyed[0], str(error))
 
     def _start_round(self) -> tuple[KeyBinding, ...]:
         """Start a new pass over all keys in key stores, and return the first page of keys to check."""
         self._remaining_bindings = iter(
-            [binding for store in self._registry.stores.values() for binding in iter_live_bindings(store)]
+            [binding for store in self._registry.stores.values() for binding in iter_backing_keys_in_use(store)]
         )
         return tuple(islice(self._remaining_bindings, PAGE_SIZE))

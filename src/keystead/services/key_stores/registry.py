@@ -13,7 +13,7 @@ from keystead.persistence.sealed_file import SealedFile
 from keystead.primitives.labels import Label
 from keystead.primitives.secret import Secret
 
-_MAX_STALE_KEY_LISTS: Final = 30
+_MAX_IGNORED_ENCRYPTION_KEY_UPDATES: Final = 30
 """How often in a row to ignore a list of the registry's encryption keys that lacks the file's current key."""
 
 
@@ -52,7 +52,7 @@ class KeyStoreRegistry:
         """All key stores, by id."""
         return self._stores
 
-    def consume_proof(self, proof: bytes, expires: int, now: int) -> None:
+    def record_request_id(self, proof: bytes, expires: int, now: int) -> None:
         """Record the ID of an authenticated request; raises ProofReplayed if it was recorded before.
 
         The ID is stored durably with the next write.
@@ -70,7 +70,7 @@ class KeyStoreRegistry:
         """Remove a key store durably."""
         self._write({name: other for name, other in self._stores.items() if name != store.id})
 
-    def use_keys(self, keys: Sequence[Secret]) -> None:
+    def update_encryption_keys(self, keys: Sequence[Secret]) -> None:
         """Re-encrypt the registry file durably under the first of these keys, which are ordered newest first.
 
         If the list lacks the file's current key, it usually comes from a host that has not received the newest keys
@@ -78,9 +78,9 @@ class KeyStoreRegistry:
         these keys, must have been restored from a backup, so the newer keys are lost.
         """
         file = self._file
-        is_known = not file.is_keyed(file.sealed) or any(map(file.is_sealed_under, keys))
+        is_known = not file.uses_key_id_format(file.sealed) or any(map(file.is_sealed_under, keys))
         self._stale_key_list_count = 0 if is_known else self._stale_key_list_count + 1
-        if not keys or 0 < self._stale_key_list_count <= _MAX_STALE_KEY_LISTS:
+        if not keys or 0 < self._stale_key_list_count <= _MAX_IGNORED_ENCRYPTION_KEY_UPDATES:
             return
         self._key = keys[0]
         if file.is_sealed_under(self._key):

@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterator
 from keystead.core import metrics
 from keystead.core.domain.state import DomainState
 from keystead.core.key_stores.administration import find_store
-from keystead.core.key_stores.store import EXTERNAL_STORE_TYPE, KeyStore, KeyStoreError, bind_key
+from keystead.core.key_stores.store import EXTERNAL_STORE_TYPE, KeyStore, KeyStoreError, bind_backing_key
 from keystead.core.keys.metadata import BackingKey
 from keystead.core.metrics import DurationHistogram, Sample
 from keystead.core.operations.key_store_port import build_key_unavailable_error
@@ -57,7 +57,7 @@ class RequestHandler:
     def collect_samples(self) -> Iterator[Sample]:
         """Return the metric samples about requests."""
         for task, durations in self._durations.items():
-            yield from durations.collect_samples(metrics.KEY_STORE_DURATION, task)
+            yield from durations.collect_samples(metrics.KEY_STORE_REQUEST_DURATION_METRIC, task)
         for (task, code), count in self._errors.items():
             yield metrics.KEY_STORE_ERRORS.sample(count, task, code)
 
@@ -99,7 +99,7 @@ class RequestHandler:
         except KeyStoreError as failure:
             raise failure.to_create_key_error() from None
         store = self._require_connected_store(request)  # checked again: it may have been disconnected meanwhile
-        self._registry.put(bind_key(store, key, request.resource, self._clock.now()))
+        self._registry.put(bind_backing_key(store, key, request.resource, self._clock.now()))
         return key_store_requests.BACKING_KEY_CODEC.encode(BackingKey(store=store.id, key=key, cluster=store.cluster))
 
     async def _generate_random(self, request: key_store_requests.KeyStoreRequest) -> bytes:
@@ -123,12 +123,12 @@ class RequestHandler:
             raise build_key_unavailable_error(request.resource)
         self._consume_quota(store)
         if request.key not in store.keys:  # its record was written after the grace period
-            self._registry.put(bind_key(store, request.key, request.resource, self._clock.now()))
+            self._registry.put(bind_backing_key(store, request.key, request.resource, self._clock.now()))
         try:
             backend = get_backend(self._backends, store)
             return await (backend.encrypt if request.task == "encrypt" else backend.decrypt)(store, request)
         except KeyStoreError as failure:
-            raise failure.to_usage_error() from None
+            raise failure.to_crypto_operation_error() from None
 
     def _consume_quota(self, store: KeyStore) -> None:
         """Count a request against the key store's quota, or raise ThrottlingException without counting it."""

@@ -112,5 +112,5 @@ async def use_newest_key(registry: KeyStoreRegistry, fetch_keys: KeyFetcher) -> 
 
     Raises PeerUnavailable, Refusal, RepositoryError, OSError.
     """
-    registry.use_keys(await fetch_keys())
+    registry.update_encryption_keys(await fetch_keys())
     await registry.wait_until_shared()

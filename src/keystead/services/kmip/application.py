@@ -13,14 +13,14 @@ from keystead.errors import KmipError, ServiceError
 from keystead.services.kmip.object_store import KmipCaller
 from keystead.services.kmip.operations import DENIAL_ERROR_CODES, BatchContext, KmipOperations
 
-_REASONS: Final = {
+_KMIP_REASON_BY_ERROR_CODE: Final = {
     "AlreadyExistsException": Reason.INVALID_FIELD,
     "NotFoundException": Reason.ITEM_NOT_FOUND,
     "UnrecognizedClientException": Reason.AUTHENTICATION_NOT_SUCCESSFUL,
     "ValidationException": Reason.INVALID_FIELD,
     **dict.fromkeys(DENIAL_ERROR_CODES, Reason.PERMISSION_DENIED),
 }
-_CHANGING_OPERATIONS: Final = frozenset(
+_MUTATING_OPERATIONS: Final = frozenset(
     {
         Operation.CREATE,
         Operation.CREATE_KEY_PAIR,
@@ -33,7 +33,7 @@ _CHANGING_OPERATIONS: Final = frozenset(
         Operation.DESTROY,
     }
 )
-_OPERATION_LABELS: Final[dict[int, str]] = {
+_METRIC_LABEL_BY_OPERATION: Final[dict[int, str]] = {
     operation: "Kmip" + operation.name.title().replace("_", "") for operation in Operation
 }
 _UNKNOWN_OPERATION_LABEL: Final = "KmipUnknown"
@@ -52,7 +52,7 @@ class KmipApplication:
     def collect_samples(self) -> Iterator[metrics.Sample]:
         """Yield the number of operations, by outcome."""
         for labels, count in self._outcomes.items():
-            yield metrics.REQUESTS.sample(count, *labels)
+            yield metrics.FRONT_END_REQUESTS_METRIC.sample(count, *labels)
 
     async def respond(self, caller: KmipCaller, data: bytes) -> bytes:
         """Return the response to a complete message, in the message's own protocol version."""
@@ -79,7 +79,7 @@ class KmipApplication:
         results: list[bytes] = []
         free_bytes = request.max_response_bytes - messages.RESPONSE_OVERHEAD_BYTES
         for item in request.items:
-            label = _OPERATION_LABELS.get(item.operation, _UNKNOWN_OPERATION_LABEL)
+            label = _METRIC_LABEL_BY_OPERATION.get(item.operation, _UNKNOWN_OPERATION_LABEL)
             try:
                 result, outcome = await self._run_item(context, request, item, free_bytes), "success"
             except Exception as error:  # noqa: BLE001 - the client gets a response, and other requests continue
@@ -110,7 +110,7 @@ class KmipApplication:
         result = messages.encode_success(item, await handler(context, item.payload))
         # Skip the size limit for changes. They are stored by now, and an error would make the client believe that they
         # are not.
-        if len(result) > free_bytes and item.operation not in _CHANGING_OPERATIONS:
+        if len(result) > free_bytes and item.operation not in _MUTATING_OPERATIONS:
             raise KmipError(Reason.RESPONSE_TOO_LARGE, f"The response exceeds {request.max_response_bytes} bytes.")
         return result
 
@@ -120,7 +120,7 @@ class KmipApplication:
         if not isinstance(error, ServiceError):
             self._report_failure(operation, type(error).__name__)
             return KmipError(Reason.GENERAL_FAILURE, "An internal error occurred.")
-        reason = _REASONS.get(error.code, Reason.GENERAL_FAILURE)
+        reason = _KMIP_REASON_BY_ERROR_CODE.get(error.code, Reason.GENERAL_FAILURE)
         if reason is Reason.GENERAL_FAILURE:
             self._report_failure(operation, error.code)
         return KmipError(reason, error.message or error.code)

@@ -26,7 +26,7 @@ own certificate still expires: the authentication service then neither lists it 
 """
 
 
-class ClientTrust:
+class TrustedClientCertificates:
     """The registered certificates, as of the last refresh. Owned by one event loop."""
 
     def __init__(

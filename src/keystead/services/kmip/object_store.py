@@ -31,7 +31,7 @@ from keystead.transport.clients.authentication_client import AuthenticationClien
 
 ResponseT = TypeVar("ResponseT", bound=Shape)
 
-MAX_WAIT_SECONDS: Final = 10.0
+MAX_QUOTA_AND_RETRY_WAIT_SECONDS: Final = 10.0
 """How long a call may wait for its quota and for retries. Its authentication stays valid for much longer."""
 _QUOTA_BURST_SECONDS: Final = 1.0
 """Like all quotas, those of KMIP allow one second's worth of requests at once."""
@@ -95,12 +95,14 @@ class KmipObjectStore:
 
     async def authenticate(self, caller: KmipCaller) -> str:
         """Authenticate a client by its certificate, and return the ARN of the certificate's IAM user."""
-        deadline, backoff = self._clock.monotonic() + MAX_WAIT_SECONDS, Backoff()
+        deadline, backoff = self._clock.monotonic() + MAX_QUOTA_AND_RETRY_WAIT_SECONDS, Backoff()
         while True:
             try:
                 # Authenticate a request with an empty body. No operation accepts that body, so the resulting proof
                 # cannot be used for anything else.
-                authenticated = await self._prove(caller, kmip.LIST_KMIP_OBJECTS, sha256())
+                authenticated = await self._fetch_authentication_proof(
+                    caller, kmip.LIST_KMIP_OBJECTS_OPERATION, sha256()
+                )
                 return read_unverified_claims(authenticated.proof).principal
             except errors.KeysteadError as error:
                 await self._wait_or_raise(error, backoff, deadline, mutates=False)
@@ -108,17 +110,23 @@ class KmipObjectStore:
     async def create(self, caller: KmipCaller, objects: Sequence[NewKmipObject]) -> list[KmipObject]:
         """Create one object, or both keys of a key pair. Either all are stored or none."""
         request = kmip.CreateKmipObjectsRequest(objects=list(objects))
-        return (await self._call(caller, kmip.CREATE_KMIP_OBJECTS, lambda _: request, kmip.KmipObjectList)).objects
+        return (
+            await self._execute_with_retries(
+                caller, kmip.CREATE_KMIP_OBJECTS_OPERATION, lambda _: request, kmip.KmipObjectList
+            )
+        ).objects
 
     async def get(self, caller: KmipCaller, key_id: str) -> KmipObject:
         """Return an object with its value."""
         request = kmip.KmipObjectRequest(key_id=_require_key_id(key_id))
-        return await self._call(caller, kmip.GET_KMIP_OBJECT, lambda _: request, KmipObject)
+        return await self._execute_with_retries(caller, kmip.GET_KMIP_OBJECT_OPERATION, lambda _: request, KmipObject)
 
     async def describe(self, caller: KmipCaller, key_id: str) -> KmipObject:
         """Return an object's metadata without its value, even if the KMS key that stores it is disabled."""
         request = kmip.DescribeKmipObjectRequest(key_id=_require_key_id(key_id))
-        return await self._call(caller, kmip.DESCRIBE_KMIP_OBJECT, lambda _: request, KmipObject)
+        return await self._execute_with_retries(
+            caller, kmip.DESCRIBE_KMIP_OBJECT_OPERATION, lambda _: request, KmipObject
+        )
 
     async def find(self, caller: KmipCaller, name: str) -> KmipObject | None:
         """Return the client's object with this name, without its value; None if there is none."""
@@ -126,9 +134,9 @@ class KmipObjectStore:
             await self.authenticate(caller)
             return None
         try:
-            return await self._call(
+            return await self._execute_with_retries(
                 caller,
-                kmip.DESCRIBE_KMIP_OBJECT,
+                kmip.DESCRIBE_KMIP_OBJECT_OPERATION,
                 lambda owner: kmip.DescribeKmipObjectRequest(owner=owner, name=name),
                 KmipObject,
             )
@@ -155,22 +163,26 @@ class KmipObjectStore:
         request = kmip.UpdateKmipObjectRequest(
             key_id=_require_key_id(key_id), revision=revision, attributes=attributes, names=list(names)
         )
-        return await self._call(caller, kmip.UPDATE_KMIP_OBJECT, lambda _: request, KmipObject)
+        return await self._execute_with_retries(
+            caller, kmip.UPDATE_KMIP_OBJECT_OPERATION, lambda _: request, KmipObject
+        )
 
     async def destroy(self, caller: KmipCaller, key_id: str) -> None:
         """Schedule the deletion of the KMS key that stores an object, and make the object's names available again."""
         request = kmip.KmipObjectRequest(key_id=_require_key_id(key_id))
-        await self._call(caller, kmip.DESTROY_KMIP_OBJECT, lambda _: request, shapes.ScheduleKeyDeletionResponse)
+        await self._execute_with_retries(
+            caller, kmip.DESTROY_KMIP_OBJECT_OPERATION, lambda _: request, shapes.ScheduleKeyDeletionResponse
+        )
 
     async def _list_page(self, caller: KmipCaller, marker: str | None) -> kmip.KmipObjectList:
-        return await self._call(
+        return await self._execute_with_retries(
             caller,
-            kmip.LIST_KMIP_OBJECTS,
+            kmip.LIST_KMIP_OBJECTS_OPERATION,
             lambda owner: kmip.ListKmipObjectsRequest(owner=owner, marker=marker),
             kmip.KmipObjectList,
         )
 
-    async def _call(
+    async def _execute_with_retries(
         self, caller: KmipCaller, action: str, build_request: Callable[[str], Shape], response: type[ResponseT]
     ) -> ResponseT:
         """Execute a request on behalf of a client, and retry it after a transient error if that is safe.
@@ -178,10 +190,10 @@ class KmipObjectStore:
         ``build_request`` builds the request from the name of the user who owns the client's certificate.
         """
         operation = find_operation(action)
-        deadline, backoff = self._clock.monotonic() + MAX_WAIT_SECONDS, Backoff()
+        deadline, backoff = self._clock.monotonic() + MAX_QUOTA_AND_RETRY_WAIT_SECONDS, Backoff()
         while True:
             try:
-                admitted = await self._admit(caller, operation, build_request, deadline)
+                admitted = await self._authenticate_and_throttle(caller, operation, build_request, deadline)
                 outcome = (await self._executor.execute(admitted)).outcome
                 if not outcome.code:
                     return msgspec.json.decode(outcome.body, type=response)
@@ -190,7 +202,7 @@ class KmipObjectStore:
                 failure = error
             await self._wait_or_raise(failure, backoff, deadline, mutates=operation.mutates)
 
-    async def _admit(
+    async def _authenticate_and_throttle(
         self, caller: KmipCaller, operation: Operation, build_request: Callable[[str], Shape], deadline: float
     ) -> AdmittedRequest:
         """Authenticate and validate a request, and wait until its quota allows it."""
@@ -200,7 +212,7 @@ class KmipObjectStore:
         while True:
             assumed_owner = self._owners.get(caller.fingerprint, "")
             body = msgspec.json.encode(build_request(assumed_owner))
-            authenticated = await self._prove(caller, operation.name, sha256(body))
+            authenticated = await self._fetch_authentication_proof(caller, operation.name, sha256(body))
             if self._owners[caller.fingerprint] == assumed_owner:
                 break
         request = decode_request(operation.name, body)
@@ -215,7 +227,9 @@ class KmipObjectStore:
             await asyncio.sleep(delay)
         return AdmittedRequest(operation, body, request, authenticated)
 
-    async def _prove(self, caller: KmipCaller, action: str, body_digest: bytes) -> AuthenticatedRequest:
+    async def _fetch_authentication_proof(
+        self, caller: KmipCaller, action: str, body_digest: bytes
+    ) -> AuthenticatedRequest:
         request = KmipRequest(caller.fingerprint, self._region, action, body_digest, caller.source)
         authenticated = await self._authentication.authenticate(request)
         self._owners[caller.fingerprint] = get_owner_name(read_unverified_claims(authenticated.proof).principal)

@@ -12,8 +12,8 @@ from keystead.core.kmip import attributes, creation, discovery, encryption, ttlv
 from keystead.core.kmip.attributes import Attribute
 from keystead.core.kmip.constants import Operation, Reason, Tag
 from keystead.core.kmip.messages import Version
-from keystead.core.kmip.objects import Description, ManagedObject
-from keystead.core.kmip.search import MAX_LOCATED_OBJECTS, Search
+from keystead.core.kmip.objects import ManagedObject, ObjectMetadata
+from keystead.core.kmip.search import MAX_LOCATED_OBJECTS, LocateQuery
 from keystead.core.kmip.ttlv import Item
 from keystead.core.ports import Clock, Randomness
 from keystead.core.protocols.aws_json.kmip import KmipObject, NewKmipObject
@@ -40,7 +40,7 @@ class BatchContext(msgspec.Struct):
 
     def read_identifier(self, payload: Item, *other_fields: Tag) -> str:
         """Return the ID of the object that a payload refers to, and reject fields that the operation does not take."""
-        payload.require_only((Tag.UNIQUE_IDENTIFIER, *other_fields))
+        payload.reject_other_fields((Tag.UNIQUE_IDENTIFIER, *other_fields))
         field = payload.find(Tag.UNIQUE_IDENTIFIER)
         if field is not None:
             return field.as_text()
@@ -85,14 +85,16 @@ class KmipOperations:
 
     async def _create(self, context: BatchContext, payload: Item) -> Fields:
         context.placeholder = None  # if this fails, later items must not change the previous object instead
-        description = creation.read_create(payload, self._clock.now() // 1000)
+        description = creation.parse_create_request(payload, self._clock.now() // 1000)
         (created,) = await self._store.create(context.caller, [_build_new_object(description, None)])
         context.placeholder = created.key_id
-        return ttlv.enumeration(Tag.OBJECT_TYPE, description.block.object_type), _identify(created.key_id)
+        return ttlv.enumeration(Tag.OBJECT_TYPE, description.block.object_type), _build_unique_identifier_item(
+            created.key_id
+        )
 
     async def _create_key_pair(self, context: BatchContext, payload: Item) -> Fields:
         context.placeholder = None
-        halves = creation.read_create_key_pair(payload, self._clock.now() // 1000)
+        halves = creation.parse_create_key_pair_request(payload, self._clock.now() // 1000)
         async with self._rsa_turns[context.caller.fingerprint], self._rsa_generation:
             values = await asyncio.to_thread(generate_rsa_key_pair, halves[0].block.length or 0)
         private, public = await self._store.create(context.caller, list(map(_build_new_object, halves, values)))
@@ -104,13 +106,15 @@ class KmipOperations:
 
     async def _register(self, context: BatchContext, payload: Item) -> Fields:
         context.placeholder = None
-        (created,) = await self._store.create(context.caller, [_build_new_object(*creation.read_register(payload))])
+        (created,) = await self._store.create(
+            context.caller, [_build_new_object(*creation.parse_register_request(payload))]
+        )
         context.placeholder = created.key_id
-        return (_identify(created.key_id),)
+        return (_build_unique_identifier_item(created.key_id),)
 
     async def _locate(self, context: BatchContext, payload: Item) -> Fields:
         context.placeholder = None
-        search = Search.from_payload(payload)
+        search = LocateQuery.from_payload(payload)
         found: list[str] = []
         to_skip = search.offset
         async for candidate in self._list_candidates(context.caller, search):
@@ -127,9 +131,9 @@ class KmipOperations:
                 break
         if len(found) == 1:
             context.placeholder = found[0]
-        return list(map(_identify, found))
+        return list(map(_build_unique_identifier_item, found))
 
-    async def _list_candidates(self, caller: KmipCaller, search: Search) -> AsyncIterator[ManagedObject]:
+    async def _list_candidates(self, caller: KmipCaller, search: LocateQuery) -> AsyncIterator[ManagedObject]:
         """Yield the objects that may match. If the search has a name or an ID, look that up instead of listing all."""
         if search.limit == 0:
             return
@@ -161,7 +165,7 @@ class KmipOperations:
         found.require_readable()
         block = found.description.block
         exported = block.export(value, payload.find(Tag.KEY_FORMAT_TYPE))
-        return ttlv.enumeration(Tag.OBJECT_TYPE, block.object_type), _identify(identifier), exported
+        return ttlv.enumeration(Tag.OBJECT_TYPE, block.object_type), _build_unique_identifier_item(identifier), exported
 
     async def _get_attributes(self, context: BatchContext, payload: Item) -> Fields:
         identifier = context.read_identifier(payload, Tag.ATTRIBUTE_NAME)
@@ -175,8 +179,12 @@ class KmipOperations:
             listed.sort(key=lambda attribute: positions[attribute.name])
         else:  # PyKMIP cannot decode this one, which would make the whole response useless
             listed = [attribute for attribute in listed if attribute.name != attributes.RANDOM_NUMBER_GENERATOR]
-        known = [attribute.to_item() for attribute in listed if attributes.is_known(attribute.name, context.version)]
-        return _identify(identifier), *known
+        known = [
+            attribute.to_item()
+            for attribute in listed
+            if attributes.is_defined_in_version(attribute.name, context.version)
+        ]
+        return _build_unique_identifier_item(identifier), *known
 
     async def _compute_digest(self, context: BatchContext, identifier: str) -> list[Attribute]:
         """Return the Digest attribute, unless the client may not read the value now."""
@@ -192,61 +200,67 @@ class KmipOperations:
         identifier = context.read_identifier(payload)
         found = self._decode(await self._store.describe(context.caller, identifier))
         names = dict.fromkeys([*(attribute.name for attribute in found.list_attributes()), attributes.DIGEST])
-        known = [ttlv.text(Tag.ATTRIBUTE_NAME, name) for name in names if attributes.is_known(name, context.version)]
-        return _identify(identifier), *known
+        known = [
+            ttlv.text(Tag.ATTRIBUTE_NAME, name)
+            for name in names
+            if attributes.is_defined_in_version(name, context.version)
+        ]
+        return _build_unique_identifier_item(identifier), *known
 
     async def _add_attribute(self, context: BatchContext, payload: Item) -> Fields:
         identifier = context.read_identifier(payload, Tag.ATTRIBUTE)
         attribute = Attribute.from_item(payload.require(Tag.ATTRIBUTE))
         added = await self._update(context.caller, identifier, lambda old: old.add_attribute(attribute))
-        return _identify(identifier), added.to_item()
+        return _build_unique_identifier_item(identifier), added.to_item()
 
     async def _modify_attribute(self, context: BatchContext, payload: Item) -> Fields:
         identifier = context.read_identifier(payload, Tag.ATTRIBUTE)
         attribute = Attribute.from_item(payload.require(Tag.ATTRIBUTE))
         modified = await self._update(context.caller, identifier, lambda old: old.modify_attribute(attribute))
-        return _identify(identifier), modified.to_item()
+        return _build_unique_identifier_item(identifier), modified.to_item()
 
     async def _delete_attribute(self, context: BatchContext, payload: Item) -> Fields:
         identifier = context.read_identifier(payload, Tag.ATTRIBUTE_NAME, Tag.ATTRIBUTE_INDEX)
         name, index = payload.require(Tag.ATTRIBUTE_NAME).as_text(), attributes.read_index(payload)
         deleted = await self._update(context.caller, identifier, lambda old: old.delete_attribute(name, index))
-        return _identify(identifier), deleted.to_item()
+        return _build_unique_identifier_item(identifier), deleted.to_item()
 
     async def _activate(self, context: BatchContext, payload: Item) -> Fields:
         identifier = context.read_identifier(payload)
         await self._update(context.caller, identifier, lambda old: (old.activate(), None))
-        return (_identify(identifier),)
+        return (_build_unique_identifier_item(identifier),)
 
     async def _revoke(self, context: BatchContext, payload: Item) -> Fields:
         identifier = context.read_identifier(payload, Tag.REVOCATION_REASON, Tag.COMPROMISE_OCCURRENCE_DATE)
         reason, occurred = payload.require(Tag.REVOCATION_REASON), payload.find(Tag.COMPROMISE_OCCURRENCE_DATE)
         await self._update(context.caller, identifier, lambda old: (old.revoke(reason, occurred), None))
-        return (_identify(identifier),)
+        return (_build_unique_identifier_item(identifier),)
 
     async def _destroy(self, context: BatchContext, payload: Item) -> Fields:
         identifier = context.read_identifier(payload)
         self._decode(await self._store.describe(context.caller, identifier)).require_destroyable()
         await self._store.destroy(context.caller, identifier)
-        return (_identify(identifier),)
+        return (_build_unique_identifier_item(identifier),)
 
     async def _query(self, context: BatchContext, payload: Item) -> Fields:
         await self._store.authenticate(context.caller)
-        return discovery.answer_query(payload, context.version)
+        return discovery.build_query_response(payload, context.version)
 
     async def _discover_versions(self, context: BatchContext, payload: Item) -> Fields:
         await self._store.authenticate(context.caller)
-        return discovery.answer_discover_versions(payload)
+        return discovery.build_discover_versions_response(payload)
 
     async def _encrypt(self, context: BatchContext, payload: Item) -> Fields:
         identifier = context.read_identifier(payload, *encryption.ENCRYPT_FIELDS)
         key, material = await self._read_with_value(context.caller, identifier)
-        return _identify(identifier), *encryption.encrypt(payload, key, material, context.version, self._randomness)
+        return _build_unique_identifier_item(identifier), *encryption.encrypt(
+            payload, key, material, context.version, self._randomness
+        )
 
     async def _decrypt(self, context: BatchContext, payload: Item) -> Fields:
         identifier = context.read_identifier(payload, *encryption.DECRYPT_FIELDS)
         key, material = await self._read_with_value(context.caller, identifier)
-        return _identify(identifier), *encryption.decrypt(payload, key, material, context.version)
+        return _build_unique_identifier_item(identifier), *encryption.decrypt(payload, key, material, context.version)
 
     async def _read_with_value(self, caller: KmipCaller, identifier: str) -> tuple[ManagedObject, bytes]:
         stored = await self._store.get(caller, identifier)
@@ -276,13 +290,13 @@ class KmipOperations:
         raise KmipError(Reason.GENERAL_FAILURE, "Too many concurrent requests are changing this object.")
 
     def _decode(self, stored: KmipObject) -> ManagedObject:
-        description = Description.decode(stored.attributes)
+        description = ObjectMetadata.decode(stored.attributes)
         return ManagedObject(
             stored.key_id, description, stored.created, stored.linked_key_id, self._clock.now() // 1000
         )
 
 
-def _build_new_object(description: Description, value: bytes | None) -> NewKmipObject:
+def _build_new_object(description: ObjectMetadata, value: bytes | None) -> NewKmipObject:
     """Return an object to store. If ``value`` is None, a security module generates the key material."""
     return NewKmipObject(
         attributes=description.encode(),
@@ -292,5 +306,5 @@ def _build_new_object(description: Description, value: bytes | None) -> NewKmipO
     )
 
 
-def _identify(identifier: str) -> Item:
+def _build_unique_identifier_item(identifier: str) -> Item:
     return ttlv.text(Tag.UNIQUE_IDENTIFIER, identifier)

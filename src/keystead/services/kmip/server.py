@@ -14,7 +14,7 @@ from keystead.core import metrics
 from keystead.core.kmip import messages, ttlv
 from keystead.errors import KmipError
 from keystead.primitives.digest import sha256
-from keystead.services.kmip.client_trust import ClientTrust
+from keystead.services.kmip.client_trust import TrustedClientCertificates
 from keystead.services.kmip.object_store import KmipCaller
 from keystead.transport.acceptor import Acceptor
 
@@ -63,7 +63,7 @@ class KmipServer:
     def __init__(
         self,
         application: Application,
-        trust: ClientTrust,
+        trust: TrustedClientCertificates,
         report_rejection: Callable[[str], None],
         limits: ConnectionLimits = DEFAULT_LIMITS,
     ) -> None:
@@ -132,7 +132,7 @@ class KmipServer:
         self._connection_counts[caller.fingerprint] += 1
         try:
             with suppress(OSError, asyncio.IncompleteReadError):  # the client has gone, or a timeout has passed
-                await self._answer_requests(connection, reader)
+                await self._serve_requests(connection, reader)
                 writer.close()
                 async with asyncio.timeout(_CLOSE_TIMEOUT_SECONDS):
                     await writer.wait_closed()
@@ -160,7 +160,7 @@ class KmipServer:
             return KmipCaller(fingerprint, peer[0])
         return None
 
-    async def _answer_requests(self, connection: _Connection, reader: asyncio.StreamReader) -> None:
+    async def _serve_requests(self, connection: _Connection, reader: asyncio.StreamReader) -> None:
         """Serve a connection's requests one at a time, until the connection must be closed."""
         while not self._stopping.is_set() and connection.caller.fingerprint in self._trust.fingerprints:
             connection.is_idle = True

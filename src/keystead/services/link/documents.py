@@ -6,9 +6,9 @@ from typing import Final, Literal, Protocol
 
 from keystead.core.domain import promise
 from keystead.core.domain.domain_token import hash_token
-from keystead.core.domain.promise import require_promises
+from keystead.core.domain.promise import require_install_promises
 from keystead.core.domain.state import DomainState
-from keystead.core.domain.succession import verify_successor
+from keystead.core.domain.succession import verify_next_token
 from keystead.core.ports import Buffer, Channel, ChannelHandler
 from keystead.core.protocols import links
 from keystead.errors import Refusal, WrongPredecessor
@@ -18,7 +18,7 @@ from keystead.services.link.hosts import KnownHosts
 
 POLL_INTERVAL_SECONDS: Final = 1.0
 """How often to check the domain directory and announce its newest version to other hosts."""
-MAX_EXCHANGES_PER_HOST: Final = 64
+MAX_SYNC_CONNECTIONS_PER_HOST: Final = 64
 """Limit on synchronization connections per host name. Several pods of one deployment share a name and a key."""
 
 
@@ -99,7 +99,7 @@ class DocumentSynchronizer:
     def _verify_installing_state(self, token: bytes) -> DomainState | None:
         """Return the state in a token that a quorum has approved; None if the token does not follow the newest one."""
         try:
-            return verify_successor(self._domain.state, self._domain.hash, token, None).state
+            return verify_next_token(self._domain.state, self._domain.hash, token, None).state
         except Refusal:
             return None
 
@@ -107,7 +107,7 @@ class DocumentSynchronizer:
         """Start announcing new versions to another host. If that host has too many connections, close its oldest."""
         same_host = [other for other in self._exchanges if other.key == exchange.key]
         self._exchanges.append(exchange)
-        if len(same_host) >= MAX_EXCHANGES_PER_HOST:
+        if len(same_host) >= MAX_SYNC_CONNECTIONS_PER_HOST:
             self.remove_exchange(same_host[0])
             same_host[0].close()
         exchange.send(self.newest)
@@ -149,7 +149,7 @@ class DocumentSynchronizer:
 
     def _announce_hosts(self, exchanges: Iterable["DocumentExchange"]) -> None:
         """Send the list of host addresses to the hosts that lack it, once the format level allows that message."""
-        if self._documents.format_level < links.HOST_LIST_FORMAT_LEVEL:
+        if self._documents.format_level < links.MIN_FORMAT_LEVEL_FOR_HOST_LISTS:
             return
         announcement = self.hosts.build_announcement()
         for exchange in exchanges:
@@ -181,10 +181,10 @@ class DocumentSynchronizer:
 
     def _verify_and_publish(self, received: links.FetchVersionResponse) -> None:
         state, previous_hash = self._domain.state, self._domain.hash
-        successor = verify_successor(state, previous_hash, received.token, None)
-        require_promises(state, previous_hash, successor, received.promises)
+        successor = verify_next_token(state, previous_hash, received.token, None)
+        require_install_promises(state, previous_hash, successor, received.promises)
         promises = {ModuleId(promise.CODEC.decode(encoded).member): encoded for encoded in received.promises}
-        self._documents.publish(received.version, received.token, promises)
+        self._documents.publish_installed_token(received.version, received.token, promises)
 
     def _get_token_hash(self, version: int) -> bytes | None:
         """Return the hash of this host's token of a version; None if there is none."""

@@ -59,7 +59,7 @@ class ForwardingProtocol(asyncio.Protocol):
             early, end.early_data = end.early_data, bytearray()
             opposite.write(early)
 
-    def hand_over(self, handler: ChannelHandler) -> None:
+    def switch_to_handler(self, handler: ChannelHandler) -> None:
         """Pass messages to ``handler`` from now on, starting with the buffered data."""
         if self.transport is None:
             handler.on_channel_close()

@@ -26,7 +26,7 @@ class KnownHosts:
         self._listed: set[str] = set()
         """Hosts that the domain listed at the last check."""
 
-    def apply_configured(self, hosts: Mapping[str, HostAddress]) -> None:
+    def merge_configured_addresses(self, hosts: Mapping[str, HostAddress]) -> None:
         """Merge the addresses that an operator has configured on this host.
 
         A changed address replaces the known one. So does a newly configured address, unless that host has announced its
@@ -63,7 +63,7 @@ class KnownHosts:
             del self._known[unlisted]
         return True
 
-    def select_listed_hosts(self, is_listed: Callable[[str], bool]) -> dict[str, HostAddress]:
+    def select_hosts_in_domain(self, is_listed: Callable[[str], bool]) -> dict[str, HostAddress]:
         """Return the other hosts whose link services are operators of the domain."""
         listed = {name: address for name, address in sorted(self._known.items()) if is_listed(name)}
         self._listed = set(listed)

@@ -74,13 +74,13 @@ class Peer:
         while True:
             started = loop.time()
             try:
-                end = await self.connect(links.DocumentSyncRequest(documents.domain))
+                end = await self.connect(links.DomainDocumentSyncRequest(documents.domain))
             except PeerUnavailable as error:
                 self._log.log_throttled("warning", "host_unreachable", host=self.name, reason=str(error))
             else:
                 tls_fields = _describe_tls(end)
                 exchange = DocumentExchange(documents, self.name, accepted=False)
-                end.hand_over(exchange)
+                end.switch_to_handler(exchange)
                 await exchange.started.wait()
                 if exchange.newest is None:  # in TLS 1.3, a client learns of its rejection only after the handshake
                     self._log.log_throttled("warning", "host_refused", host=self.name)

@@ -30,7 +30,7 @@ class ReadinessTracker:
         if expiries := [
             front_end.certificate_expires for front_end in self._ready if front_end.certificate_expires is not None
         ]:
-            samples.append(metrics.CERTIFICATE_EXPIRES.sample(min(expiries)))
+            samples.append(metrics.CERTIFICATE_EXPIRY_METRIC.sample(min(expiries)))
         return MonitoringReport(problem, tuple(samples))
 
 
@@ -49,7 +49,7 @@ class FrontEndConnection(ChannelHandler):
     def on_channel_message(self, message: Buffer) -> None:
         """Record when the front end's certificate expires."""
         with suppress(FormatError):
-            self.certificate_expires = REPORT_CODEC.decode(message).get_timestamp(metrics.CERTIFICATE_EXPIRES)
+            self.certificate_expires = REPORT_CODEC.decode(message).get_timestamp(metrics.CERTIFICATE_EXPIRY_METRIC)
 
     def on_channel_close(self) -> None:
         """Stop counting the front end as ready."""

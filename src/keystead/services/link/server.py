@@ -75,9 +75,9 @@ class LinkServer:
             self._log.log_throttled("warning", "link_refused", host=host, reason=str(refusal))
             end.abort()
             return
-        if isinstance(opening, links.DocumentSyncRequest):
+        if isinstance(opening, links.DomainDocumentSyncRequest):
             if opening.domain == self._documents.domain:
-                end.hand_over(DocumentExchange(self._documents, host, accepted=True))
+                end.switch_to_handler(DocumentExchange(self._documents, host, accepted=True))
             else:
                 self._log.log_throttled("warning", "link_refused", host=host, reason="it belongs to another domain")
                 end.abort()
@@ -85,8 +85,8 @@ class LinkServer:
             task = asyncio.get_running_loop().create_task(self._forward(end, opening.service))
             self._connecting.add(task)
             task.add_done_callback(self._connecting.discard)
-        elif opening.service == links.CLOCK_SERVICE:
-            end.hand_over(ReportSender(self._readiness.build_report))
+        elif opening.service == links.CLOCK_SERVICE_NAME:
+            end.switch_to_handler(ReportSender(self._readiness.build_report))
         else:
             self._log.log_throttled("warning", "service_not_offered", host=host)  # service names could flood the log
             end.abort()

@@ -57,7 +57,7 @@ class LinkAuthenticator:
             if operator.public.ed25519 not in links:
                 end.abort()
 
-    def is_listed(self, host: str) -> bool:
+    def is_other_host_in_domain(self, host: str) -> bool:
         """Return whether this name belongs to another host whose link service is an operator of the domain."""
         own = self._key.public.ed25519
         return any(link.name == host for key, link in self._links.items() if key != own)

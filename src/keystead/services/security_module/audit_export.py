@@ -5,7 +5,7 @@ from collections.abc import Callable
 from keystead.core.audit import archiving
 from keystead.core.audit.writing import AuditTrail
 from keystead.core.ports import Clock
-from keystead.core.protocols.event_lookup import STATEMENT_CODEC, SignedAccountChainHead
+from keystead.core.protocols.event_lookup import SIGNED_CHAIN_HEAD_CODEC, SignedAuditChainHead
 from keystead.errors import Refusal
 from keystead.services.security_module.module import SecurityModule
 from keystead.transport.audit_trail_server import ArchiverConnection, RemovalPolicy
@@ -32,26 +32,26 @@ class AuditExportConnection(ArchiverConnection):
             case archiving.ReadLiveAuditFileRequest(part, start):
                 return self._read_audit_file(part, start)
             case archiving.AccountChainEndRequest(account):
-                return archiving.AccountChainEndResponse(self._sign_account_statement(account))
+                return archiving.AccountChainEndResponse(self._sign_last_event_position(account))
             case _:
                 return super()._handle_request(request)
 
     def _read_audit_file(self, part: int, start: int) -> archiving.LiveAuditFileChunk:
         module = self._module
-        first, newest = module.trail.usage().oldest, module.trail.newest
+        first, newest = module.trail.get_disk_usage().oldest, module.trail.newest_file_number
         is_stored = 0 < first <= part <= newest
-        content = module.trail.read_any_file(part, start, archiving.MAX_CHUNK_BYTES) if is_stored else b""
+        content = module.trail.read_live_file(part, start, archiving.MAX_CHUNK_BYTES) if is_stored else b""
         return archiving.LiveAuditFileChunk(module.identity.id, first, newest, content)
 
-    def _sign_account_statement(self, account: str) -> bytes:
+    def _sign_last_event_position(self, account: str) -> bytes:
         """Sign the position of the account's last event in the audit trail.
 
         This lets front ends detect when an event reader (T18) omits events (M43).
         """
         module = self._module
-        # Find the end first: doing so can update ``account_chains_start``.
-        end = module.trail.get_account_end(account)
-        statement = SignedAccountChainHead(
-            module.identity.id, module.clock.now(), account, end, module.trail.account_chains_start
+        # Find the end first: doing so can update ``per_account_chains_start_time``.
+        end = module.trail.get_account_chain_head(account)
+        statement = SignedAuditChainHead(
+            module.identity.id, module.clock.now(), account, end, module.trail.per_account_chains_start_time
         )
-        return STATEMENT_CODEC.encode(statement, module.identity.signing.sign_ed25519)
+        return SIGNED_CHAIN_HEAD_CODEC.encode(statement, module.identity.signing.sign_ed25519)

@@ -36,7 +36,7 @@ def handle_message(module: SecurityModule, connection: ModuleSideConnection, req
     """Handle a control message and return the response. If this raises a Refusal, nothing has changed."""
     match request:
         case messages.Negotiate(hello):
-            return _negotiate(module, connection, hello, now)
+            return _negotiate_session(module, connection, hello, now)
         case messages.Attach(_, token, _):
             if not module.membership.has_no_domain:
                 module.require_in_service()
@@ -53,7 +53,7 @@ def handle_message(module: SecurityModule, connection: ModuleSideConnection, req
             return _HANDLERS[type(request)](module, request, now)
 
 
-def _negotiate(
+def _negotiate_session(
     module: SecurityModule, connection: ModuleSideConnection, hello: bytes, now: int
 ) -> messages.SessionResponse:
     # Only an operator that the domain lists gets a session, and only if it signed its handshake message for this
@@ -72,21 +72,23 @@ def _get_public_identity(module: SecurityModule, _request: messages.Identify, _n
     return messages.PublicIdentity(public.ed25519, public.mldsa65, sealing, identity.slot, identity.fingerprint)
 
 
-def _sign_genesis(module: SecurityModule, request: messages.SignGenesis, _now: int) -> Response:
+def _sign_initial_domain_state(module: SecurityModule, request: messages.SignGenesis, _now: int) -> Response:
     return messages.GenesisSignatureResponse(module.membership.sign_genesis(request.genesis))
 
 
-def _adopt_genesis(module: SecurityModule, request: messages.AdoptGenesis, _now: int) -> Response:
+def _install_initial_domain_state(module: SecurityModule, request: messages.AdoptGenesis, _now: int) -> Response:
     module.membership.adopt_genesis(request.genesis)
     return _build_installation_response(module)
 
 
-def _propose(module: SecurityModule, request: messages.Propose, now: int) -> Response:
-    return messages.TokenResponse(module.membership.propose(request.approved, now))
+def _build_next_domain_token(module: SecurityModule, request: messages.Propose, now: int) -> Response:
+    return messages.DomainTokenResponse(module.membership.build_next_token(request.approved, now))
 
 
-def _promise_domain_token(module: SecurityModule, request: messages.PromiseSuccessor, now: int) -> Response:
-    return messages.PromiseResponse(module.membership.promise(request.token, request.abandonment_proof, now))
+def _promise_to_install_token(module: SecurityModule, request: messages.PromiseSuccessor, now: int) -> Response:
+    return messages.InstallPromiseResponse(
+        module.membership.promise_to_install(request.token, request.abandonment_proof, now)
+    )
 
 
 def _install_domain_token(module: SecurityModule, request: messages.Ingest, now: int) -> Response:
@@ -94,25 +96,27 @@ def _install_domain_token(module: SecurityModule, request: messages.Ingest, now:
     return _build_installation_response(module)
 
 
-def _release_promise(module: SecurityModule, request: messages.ReleaseSuccessor, now: int) -> Response:
-    return messages.ReleaseResponse(module.membership.release(request.approved, now))
+def _confirm_token_abandonment(module: SecurityModule, request: messages.ReleaseSuccessor, now: int) -> Response:
+    return messages.AbandonConfirmationResponse(module.membership.confirm_token_abandonment(request.approved, now))
 
 
-def _make_offer(module: SecurityModule, request: messages.MakeOffer, _now: int) -> Response:
-    return messages.OfferResponse(module.membership.offer(request.dropping))
+def _propose_new_sealing_key(module: SecurityModule, request: messages.MakeOffer, _now: int) -> Response:
+    return messages.ProposedSealingKeyResponse(module.membership.propose_sealing_key(request.dropping))
 
 
-def _attest_destruction(module: SecurityModule, _request: messages.AttestDestruction, _now: int) -> Response:
-    return messages.DestructionResponse(module.membership.attest_destruction())
+def _attest_sealing_key_destruction(
+    module: SecurityModule, _request: messages.AttestDestruction, _now: int
+) -> Response:
+    return messages.SealingKeyDestructionResponse(module.membership.attest_sealing_key_destruction())
 
 
-def _sign_receipt(module: SecurityModule, request: messages.SignReceipt, _now: int) -> Response:
-    return key_maintenance.sign_receipt(module, request)
+def _sign_shredding_receipt(module: SecurityModule, request: messages.SignReceipt, _now: int) -> Response:
+    return key_maintenance.sign_shredding_receipt(module, request)
 
 
 def _attest_key_expiry(module: SecurityModule, request: messages.AttestDue, now: int) -> Response:
     return messages.ExpiryStatementsResponse(
-        tuple(key_maintenance.attest_expiry(module, head, now) for head in request.heads)
+        tuple(key_maintenance.attest_deletion_or_expiry_due(module, head, now) for head in request.heads)
     )
 
 
@@ -124,15 +128,15 @@ def _rotate_due_keys(module: SecurityModule, request: messages.RotateDue, now: i
     return messages.ScheduledRotationResponse(key_maintenance.rotate_due_keys(module, request.heads, now))
 
 
-def _read_alarm(module: SecurityModule, _request: messages.ReadAlarm, _now: int) -> Response:
+def _read_tamper_alarm(module: SecurityModule, _request: messages.ReadAlarm, _now: int) -> Response:
     executor = module.executor
     return messages.TamperAlarmResponse(
         module.identity.id, module.incarnation, executor.tampered_record_count, executor.last_tamper_reason
     )
 
 
-def _read_forwarded_changes(module: SecurityModule, request: messages.ReadForwardedChanges, _now: int) -> Response:
-    found = messages.ForwardedChanges(*module.executor.forwarded_changes.read_after(request.after))
+def _read_queued_key_changes(module: SecurityModule, request: messages.ReadForwardedChanges, _now: int) -> Response:
+    found = messages.ForwardedKeyChangesResponse(*module.executor.forwarded_changes.read_after(request.after))
     if not found.changes:
         return found
     # The coordinator stores these changes. The signature stops the link service (T13), which relays them between hosts,
@@ -142,20 +146,20 @@ def _read_forwarded_changes(module: SecurityModule, request: messages.ReadForwar
 
 
 def _read_disk_space(module: SecurityModule, _request: messages.ReadDiskSpace, _now: int) -> Response:
-    usage = module.trail.usage()
+    usage = module.trail.get_disk_usage()
     return messages.DiskSpace(module.identity.id, usage.size, usage.free, usage.disk)
 
 
-def _read_promised_token(module: SecurityModule, _request: messages.ReadPromised, _now: int) -> Response:
-    return messages.TokenResponse(module.membership.promised_token)
+def _read_token_promised_for_install(module: SecurityModule, _request: messages.ReadPromised, _now: int) -> Response:
+    return messages.DomainTokenResponse(module.membership.promised_token)
 
 
-def _export_random_key(module: SecurityModule, request: messages.ExportRandomKey, _now: int) -> Response:
-    return messages.ExportedRandomKey(module.membership.export_random_key(request.statement))
+def _export_token_key_to_new_member(module: SecurityModule, request: messages.ExportRandomKey, _now: int) -> Response:
+    return messages.ExportedTokenKeyResponse(module.membership.export_token_key(request.statement))
 
 
-def _import_random_key(module: SecurityModule, request: messages.ImportRandomKey, _now: int) -> Response:
-    module.membership.import_random_key(request.sealed)
+def _import_token_key_from_member(module: SecurityModule, request: messages.ImportRandomKey, _now: int) -> Response:
+    module.membership.import_token_key(request.sealed)
     return _build_installation_response(module)
 
 
@@ -171,15 +175,15 @@ def _apply_replication_message(module: SecurityModule, request: messages.ApplyRe
     return key_maintenance.apply_replication(module, request)
 
 
-def _report_bound_keys(module: SecurityModule, request: messages.ReportBoundKeys, now: int) -> Response:
-    return messages.BoundKeysReport(key_maintenance.report_bound_keys(module, request.keys, now))
+def _report_key_store_key_states(module: SecurityModule, request: messages.ReportBoundKeys, now: int) -> Response:
+    return messages.KeyStoreKeyStatesResponse(key_maintenance.report_key_store_key_states(module, request.keys, now))
 
 
-def _find_damage(module: SecurityModule, request: messages.FindDamage, _now: int) -> Response:
-    return damaged_keys.find_damage(module, request)
+def _find_damaged_record_parts(module: SecurityModule, request: messages.FindDamage, _now: int) -> Response:
+    return damaged_keys.find_damaged_parts(module, request)
 
 
-def _use_format_level(module: SecurityModule, request: messages.UseFormatLevel, _now: int) -> Response:
+def _raise_format_level(module: SecurityModule, request: messages.UseFormatLevel, _now: int) -> Response:
     module.vault.permitted_level.raise_to(request.level)
     clients: dict[OperatorId, int] = {}
     for operator, level in module.client_levels.values():
@@ -196,30 +200,30 @@ def _build_installation_response(module: SecurityModule) -> messages.Installatio
 
 _HANDLERS: Final[Mapping[type[Request], Callable[[SecurityModule, Any, int], Response]]] = {
     messages.Identify: _get_public_identity,
-    messages.SignGenesis: _sign_genesis,
-    messages.AdoptGenesis: _adopt_genesis,
-    messages.Propose: _propose,
-    messages.PromiseSuccessor: _promise_domain_token,
+    messages.SignGenesis: _sign_initial_domain_state,
+    messages.AdoptGenesis: _install_initial_domain_state,
+    messages.Propose: _build_next_domain_token,
+    messages.PromiseSuccessor: _promise_to_install_token,
     messages.Ingest: _install_domain_token,
-    messages.ReleaseSuccessor: _release_promise,
-    messages.MakeOffer: _make_offer,
-    messages.AttestDestruction: _attest_destruction,
-    messages.SignReceipt: _sign_receipt,
+    messages.ReleaseSuccessor: _confirm_token_abandonment,
+    messages.MakeOffer: _propose_new_sealing_key,
+    messages.AttestDestruction: _attest_sealing_key_destruction,
+    messages.SignReceipt: _sign_shredding_receipt,
     messages.AttestDue: _attest_key_expiry,
     messages.EndDue: _apply_scheduled_deletion,
     messages.RotateDue: _rotate_due_keys,
-    messages.ReadAlarm: _read_alarm,
-    messages.ReadForwardedChanges: _read_forwarded_changes,
-    messages.ReadPromised: _read_promised_token,
+    messages.ReadAlarm: _read_tamper_alarm,
+    messages.ReadForwardedChanges: _read_queued_key_changes,
+    messages.ReadPromised: _read_token_promised_for_install,
     messages.ReadDiskSpace: _read_disk_space,
-    messages.ExportRandomKey: _export_random_key,
-    messages.ImportRandomKey: _import_random_key,
+    messages.ExportRandomKey: _export_token_key_to_new_member,
+    messages.ImportRandomKey: _import_token_key_from_member,
     messages.FindPendingReplication: _find_pending_replication,
     messages.WriteReplication: _prepare_replication_step,
     messages.ApplyReplication: _apply_replication_message,
-    messages.ReportBoundKeys: _report_bound_keys,
-    messages.FindDamage: _find_damage,
-    messages.DiscardDamage: damaged_keys.discard_damage,
-    messages.UseFormatLevel: _use_format_level,
+    messages.ReportBoundKeys: _report_key_store_key_states,
+    messages.FindDamage: _find_damaged_record_parts,
+    messages.DiscardDamage: damaged_keys.discard_damaged_parts,
+    messages.UseFormatLevel: _raise_format_level,
 }
 """Handlers of the messages that do not depend on the connection."""

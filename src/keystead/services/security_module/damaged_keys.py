@@ -11,7 +11,7 @@ from keystead.core.domain.change_request import DiscardDamagedKeys
 from keystead.core.domain.succession import verify_approved_change
 from keystead.core.keys.imported import remove_material
 from keystead.core.keys.next_state import build_next_state, build_token_digest_fields
-from keystead.core.keys.record import KeyRecord, KeyTransaction, TokenChange, VerifiedKeyRecord
+from keystead.core.keys.record import KeyRecord, KeyTokenChange, KeyTransaction, VerifiedKeyRecord
 from keystead.core.protocols.module_session.messages import (
     DiscardDamage,
     DiscardDamageResponse,
@@ -30,14 +30,14 @@ class _DamageReport(msgspec.Struct, frozen=True):
     """The key, with only those key tokens (encrypted versions) whose digests are in its metadata record."""
     damaged: tuple[int, ...]
     """Versions whose key token is missing, does not decrypt, or does not match the metadata record."""
-    rewrapped: tuple[TokenChange, ...]
+    rewrapped: tuple[KeyTokenChange, ...]
     """The intact key tokens, re-encrypted under the newest domain key.
 
     Empty for a shredded key: its material must stay under the old domain key, to be destroyed with it.
     """
 
 
-def find_damage(module: SecurityModule, request: FindDamage) -> FindDamageResponse:
+def find_damaged_parts(module: SecurityModule, request: FindDamage) -> FindDamageResponse:
     """Report which parts of a record fail to decrypt; raises RetiredKey if a retired domain key is the only cause."""
     examined = _examine_record(module, request.record)
     return (
@@ -47,7 +47,7 @@ def find_damage(module: SecurityModule, request: FindDamage) -> FindDamageRespon
     )
 
 
-def discard_damage(module: SecurityModule, request: DiscardDamage, now: int) -> DiscardDamageResponse:
+def discard_damaged_parts(module: SecurityModule, request: DiscardDamage, now: int) -> DiscardDamageResponse:
     """Return the change that removes the damaged parts of a key's record.
 
     Raises StateMismatch if the quorum named another key or not all damaged parts, and RecordError if the record is
@@ -71,7 +71,7 @@ def discard_damage(module: SecurityModule, request: DiscardDamage, now: int) -> 
     if key.metadata.arn != named.key:
         raise RecordError("the record belongs to another key")
     # Stops the caller from getting an old record resealed as the newest state of the key (L3).
-    module.executor.require_newest(key.metadata, now)
+    module.executor.require_newest_key_record(key.metadata, now)
     # Stops the caller from corrupting more versions after the quorum has signed, to get them discarded too.
     if not set(damaged) <= set(named.versions):
         raise StateMismatch("the approved request does not list all damaged versions of the key: make a new request")
@@ -110,7 +110,7 @@ def _exclude_versions(versions: Iterable[int], intact_versions: Container[int]) 
     return tuple(sorted(version for version in versions if version not in intact_versions))
 
 
-def _try_rewrap_token(module: SecurityModule, key: VerifiedKeyRecord, version: int) -> TokenChange | None:
+def _try_rewrap_token(module: SecurityModule, key: VerifiedKeyRecord, version: int) -> KeyTokenChange | None:
     try:
         return module.vault.rewrap_token(key, version)
     except RecordError as error:

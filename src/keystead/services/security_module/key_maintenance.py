@@ -45,10 +45,10 @@ def prepare_replication_step(
     Errors of ``ModuleReplicationMessenger.write_message`` pass through.
     """
     key = module.vault.open_record(request.record)
-    module.executor.require_newest(key.metadata, now)
-    change = replication.build_follow_up_change(module.vault, key, now)
+    module.executor.require_newest_key_record(key.metadata, now)
+    change = replication.build_change_after_acknowledgement(module.vault, key, now)
     if change is None:
-        change = replication.stop_awaiting_primary(module.vault, key, module.replication_messages.excludes)
+        change = replication.stop_awaiting_primary(module.vault, key, module.replication_messages.is_region_untrusted)
         if change is not None:
             module.event_log.log("related key given up", key=key.metadata.key_id)
     if change is not None:
@@ -68,7 +68,7 @@ def apply_replication(module: SecurityModule, request: messages.ApplyReplication
     Raises RecordError. Errors of ``ModuleReplicationMessenger.read_message`` and ``write_message`` pass through.
     """
     key, now = module.vault.open_record(request.record), module.clock.now()
-    module.executor.require_newest(key.metadata, now)
+    module.executor.require_newest_key_record(key.metadata, now)
     with module.replication_messages.read_message(
         request.replication_message, key.metadata.region
     ) as replication_message:
@@ -88,7 +88,7 @@ def apply_replication(module: SecurityModule, request: messages.ApplyReplication
         module.event_log.log(
             "two primary keys", level="warning", key=key.metadata.key_id, sender=contents.sender.region
         )
-    should_reply = contents.asks and not contends and replication.is_up_to_date(key.metadata)
+    should_reply = contents.asks and not contends and replication.can_acknowledge_update(key.metadata)
     return messages.ApplyReplicationResponse(
         change, module.replication_messages.write_message(key, contents.sender.region) if should_reply else b""
     )
@@ -101,7 +101,7 @@ def _has_pending_replication(module: SecurityModule, head: bytes) -> bool:
         return False
 
 
-def sign_receipt(module: SecurityModule, request: messages.SignReceipt) -> messages.ReceiptResponse:
+def sign_shredding_receipt(module: SecurityModule, request: messages.SignReceipt) -> messages.ShreddingReceiptResponse:
     """Return a receipt that states how far a key's shredding has got, and this member's signature over it.
 
     Raises UnknownOperator, NotPermitted or SignatureError if the caller may not request receipts. Raises RecordError if
@@ -110,19 +110,19 @@ def sign_receipt(module: SecurityModule, request: messages.SignReceipt) -> messa
     """
     current, identity = module.membership.installed_domain, module.identity
     # Control messages are not authenticated, so this stops anyone who can merely connect from getting receipts.
-    operator = current.state.require_govern_or_carry(OperatorId(request.operator), "the caller")
+    operator = current.state.require_approver_or_submitter(OperatorId(request.operator), "the caller")
     verify_sshsig(operator.public, RECEIPT_REQUEST_NAMESPACE, sha256(request.head), request.signature)
     # A receipt must not claim destruction while another module still holds a root secret that decrypts an old copy of
     # this module's file.
-    module.require_erasure_complete()
+    module.require_old_root_secrets_erased()
     key = module.vault.open_record(KeyRecord(request.head, request.tokens, {}))
     # The record must be the newest one: a deleted replica key may have been created again since.
-    module.executor.require_newest(key.metadata, module.clock.now())
+    module.executor.require_newest_key_record(key.metadata, module.clock.now())
     body = build_receipt_body(key, current.state, current.hash)
-    return messages.ReceiptResponse(body, sign_receipt_body(body, identity.id, identity.signing).signature)
+    return messages.ShreddingReceiptResponse(body, sign_receipt_body(body, identity.id, identity.signing).signature)
 
 
-def report_bound_keys(
+def report_key_store_key_states(
     module: SecurityModule, keys: Iterable[tuple[key_store_requests.KeyBinding, bytes]], now: int
 ) -> bytes:
     """Return a signed message that reports the status of these keys to the key store service.
@@ -162,7 +162,7 @@ def _rotate_if_due(module: SecurityModule, head: bytes, now: int) -> KeyTransact
         change = next_version(vault, key, now)
         # Check for a rollback only if the key is due. The rollback guard tracks a limited number of keys, and a sweep
         # over all keys would evict those in use.
-        module.executor.require_newest(key.metadata, now)
+        module.executor.require_newest_key_record(key.metadata, now)
     except (RotationNotDue, RecordError):
         return None
     module.event_log.log(
@@ -171,7 +171,7 @@ def _rotate_if_due(module: SecurityModule, head: bytes, now: int) -> KeyTransact
     return change
 
 
-def attest_expiry(module: SecurityModule, head: bytes, now: int) -> bytes:
+def attest_deletion_or_expiry_due(module: SecurityModule, head: bytes, now: int) -> bytes:
     """Return a signed statement that the key is due for deletion or shredding, or that its material has expired.
 
     The result is empty if nothing is due, or if the record does not decrypt or is outdated.
@@ -180,8 +180,8 @@ def attest_expiry(module: SecurityModule, head: bytes, now: int) -> bytes:
     domain = module.membership.installed_domain.state.domain
     try:
         key = module.vault.open_record(KeyRecord(head, {}, {}))
-        statement = scheduled_deletion.sign_expiry_statement(domain, key, now, identity.id, identity.signing)
-        module.executor.require_newest(key.metadata, now)
+        statement = scheduled_deletion.sign_expiry_confirmation(domain, key, now, identity.id, identity.signing)
+        module.executor.require_newest_key_record(key.metadata, now)
     except (EndNotDue, RecordError):
         return _EMPTY_EXPIRY_STATEMENT
     return statement
@@ -196,8 +196,8 @@ def apply_scheduled_deletion(module: SecurityModule, request: messages.EndDue, n
     key = module.vault.open_record(KeyRecord(request.head, {}, request.attachments))
     state = module.membership.installed_domain.state
     # A second member must agree, so that one module with a wrong clock cannot destroy a key early (L21).
-    due_date = scheduled_deletion.verify_expiry_statement(state, key, request.statement, module.identity.id, now)
-    module.executor.require_newest(key.metadata, now)
+    due_date = scheduled_deletion.verify_expiry_confirmation(state, key, request.statement, module.identity.id, now)
+    module.executor.require_newest_key_record(key.metadata, now)
     change = scheduled_deletion.build_deletion_or_expiry_change(module.vault, key, due_date, now)
     event = "material removed" if change.keys[0].removed else "key ended"
     module.event_log.log(event, key=key.metadata.key_id, account=key.metadata.account, due=due_date)

@@ -13,8 +13,13 @@ from keystead.core.operations.key_store_port import UnconfiguredKeyStoreClient
 from keystead.core.operations.recipients import RecipientVerifier, UnconfiguredAttestationVerifier
 from keystead.core.ports import AppendOnlyLog, Buffer, Clock, Randomness
 from keystead.core.protocols import event_counts
-from keystead.core.protocols.event_counts import COUNT_PERMIT_CODEC, CountPermit, CountQuery
-from keystead.core.protocols.event_lookup import HAS_ERROR_ATTRIBUTE, PERMIT_CODEC, EventLookupPermit, EventPage
+from keystead.core.protocols.event_counts import COUNT_AUTHORIZATION_CODEC, CountQuery, EventCountAuthorization
+from keystead.core.protocols.event_lookup import (
+    HAS_ERROR_ATTRIBUTE,
+    LOOKUP_AUTHORIZATION_CODEC,
+    EventLookupAuthorization,
+    EventPageRequest,
+)
 from keystead.core.protocols.module_session.connection import ModuleSideConnection
 from keystead.core.protocols.module_session.messages import NONCE_BYTES, Greeting
 from keystead.core.protocols.module_session.rewrapping import (
@@ -60,7 +65,7 @@ class TrustAnchors(msgspec.Struct, frozen=True, kw_only=True):
 NO_TRUST_ANCHORS: Final = TrustAnchors()
 
 
-class OperatingSystemServices(msgspec.Struct, frozen=True):
+class OperatingSystemInterfaces(msgspec.Struct, frozen=True):
     """The services of the operating system that the module uses."""
 
     clock: Clock
@@ -78,7 +83,7 @@ class SecurityModule:
         self,
         state_store: StateStore,
         pin: Callable[[], DomainId | None],
-        host: OperatingSystemServices,
+        host: OperatingSystemInterfaces,
         event_log: EventLog,
         rsa_keys: RsaKeyPool | None = None,
         trust_anchors: TrustAnchors = NO_TRUST_ANCHORS,
@@ -109,7 +114,7 @@ class SecurityModule:
             self.sessions,
             event_log,
             ExternalPartyInterfaces(
-                trust_anchors.attestation, key_stores, self.replication_messages, self._sign_event_permit
+                trust_anchors.attestation, key_stores, self.replication_messages, self._sign_event_query_authorization
             ),
             trail.record,
             host.clock,
@@ -137,18 +142,18 @@ class SecurityModule:
         return self._state_store.identity
 
     @property
-    def in_service(self) -> bool:
+    def is_in_service(self) -> bool:
         """Whether the module is an active member and can use the domain keys."""
         return self._is_serving_member and not self.device_problem
 
-    def _sign_event_permit(self, wanted: EventPage | CountQuery, expires: int) -> bytes:
+    def _sign_event_query_authorization(self, wanted: EventPageRequest | CountQuery, expires: int) -> bytes:
         module, sign = self.identity.id, self.identity.signing.sign_ed25519
         if isinstance(wanted, CountQuery):
             self.vault.permitted_level.require(event_counts.MIN_FORMAT_LEVEL)
-            return COUNT_PERMIT_CODEC.encode(CountPermit(module, expires, wanted), sign)
+            return COUNT_AUTHORIZATION_CODEC.encode(EventCountAuthorization(module, expires, wanted), sign)
         is_by_error = wanted.query.attribute == HAS_ERROR_ATTRIBUTE
         self.vault.permitted_level.require(event_counts.MIN_FORMAT_LEVEL if is_by_error else accounts.MIN_FORMAT_LEVEL)
-        return PERMIT_CODEC.encode(EventLookupPermit(module, expires, wanted), sign)
+        return LOOKUP_AUTHORIZATION_CODEC.encode(EventLookupAuthorization(module, expires, wanted), sign)
 
     def report_device_failure(self, reason: str) -> None:
         """Take the module out of service until its device responds again, if the device holds the domain keys."""
@@ -170,21 +175,21 @@ class SecurityModule:
         """Raise NotAMember or DeviceUnavailable unless the module is in service. Clients then try another module."""
         if self.device_problem:
             raise DeviceUnavailable(self.device_problem)
-        if not self.in_service:
+        if not self.is_in_service:
             raise NotAMember("the module is not an active member of the domain")
 
-    def require_erasure_complete(self) -> None:
+    def require_old_root_secrets_erased(self) -> None:
         """Raise NotShredded if a copy of a replaced root secret may still exist in another process.
 
         Such a copy could decrypt old versions of the module's state file.
         """
-        self._state_store.require_erasure_complete()
+        self._state_store.require_old_root_secrets_erased()
 
     def resume(self) -> None:
         """Install the domain that was installed before a restart; raises OperatorError."""
-        self.membership.resume()
+        self.membership.install_stored_token()
 
-    def sign_trail(self) -> None:
+    def sign_audit_trail(self) -> None:
         """Sign the audit trail. If the disk fails, log it; the next call tries again."""
         try:
             self.trail.sign()
@@ -194,7 +199,7 @@ class SecurityModule:
 
     def close(self) -> None:
         """Sign the audit trail and wipe the domain keys."""
-        self.sign_trail()
+        self.sign_audit_trail()
         self.domain_keys.replace_keys({}, None, frozenset())
         if not self.membership.has_no_domain:
             wipe_all(self.membership.installed_domain.keys.values())
@@ -209,7 +214,7 @@ class SecurityModule:
             domain=None if current is None else current.state.domain_id,
             version=0 if current is None else current.state.version,
             token_hash=None if current is None else current.hash,
-            promised=self.membership.promised_hash,
+            promised=self.membership.promised_token_hash,
         )
 
     def report_domain_key_usage(self, content: Buffer) -> bytearray:
@@ -237,7 +242,7 @@ class SecurityModule:
             current.keys if serving else {}, state.newest_key_id if serving else None, state.retired_key_ids
         )
         self.vault.clear_caches()
-        self.hsm_keys.set_members([member.id for member in state.members if member.device_key])
+        self.hsm_keys.set_members([member.id for member in state.members if member.hsm_rsa_modulus])
         self.sessions.use_domain(state)
         self.executor.use_domain(state)
         self.replication_messages.use_domain(state)

@@ -14,7 +14,7 @@ from keystead.services.security_module.module import SecurityModule
 
 def build_report(module: SecurityModule) -> MonitoringReport:
     """Return the health and the metrics of a module."""
-    problem = "" if module.in_service else "the module is not an active member of its domain"
+    problem = "" if module.is_in_service else "the module is not an active member of its domain"
     problem = module.device_problem or problem
     return MonitoringReport(problem, tuple(_collect_samples(module)))
 
@@ -24,11 +24,11 @@ def _collect_samples(module: SecurityModule) -> Iterator[Sample]:
     for operation, count in executor.operation_counts.items():
         yield metrics.MODULE_REQUESTS.sample(count, operation)
     for kind, count in executor.refusal_counts.items():
-        yield metrics.MODULE_REFUSALS.sample(count, kind)
+        yield metrics.MODULE_REJECTED_REQUESTS_METRIC.sample(count, kind)
     for cache, size in executor.cached_bytes.items():
         yield metrics.MODULE_CACHE_METRIC.sample(size, cache)
     yield metrics.SECRET_MEMORY_METRIC.sample(get_arena().mapped_bytes)
-    usage = module.trail.usage()
+    usage = module.trail.get_disk_usage()
     yield metrics.AUDIT_TRAIL_BYTES.sample(usage.size)
     yield metrics.AUDIT_TRAIL_FREE_BYTES.sample(usage.free)
     if module.trail_signed_at_ms:

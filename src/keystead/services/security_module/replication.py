@@ -31,21 +31,21 @@ from keystead.services.security_module.vault.vault import DomainVault
 class PartnerDomainSource(Protocol):
     """The domains of other regions that the module's configuration lists as trusted."""
 
-    def state(self, region: Region) -> DomainState | None:
+    def get_domain_state(self, region: Region) -> DomainState | None:
         """Return the newest state of the region's domain that this module has seen; None if there is none."""
 
-    def excludes(self, region: Region) -> bool:
+    def is_region_untrusted(self, region: Region) -> bool:
         """Whether the configuration is loaded and lists no trusted domain for the region."""
 
 
 class EmptyPartnerDomainSource:
     """The ``PartnerDomainSource`` of a module that has no other regions."""
 
-    def state(self, region: Region) -> DomainState | None:  # noqa: ARG002, required by the protocol
+    def get_domain_state(self, region: Region) -> DomainState | None:  # noqa: ARG002, required by the protocol
         """Return None, because no partner domains are configured."""
         return None
 
-    def excludes(self, region: Region) -> bool:  # noqa: ARG002, required by the protocol
+    def is_region_untrusted(self, region: Region) -> bool:  # noqa: ARG002, required by the protocol
         """Return False: without a loaded configuration, no region is known to be untrusted."""
         return False
 
@@ -68,11 +68,11 @@ class ModuleReplicationMessenger:
 
     def is_known_region(self, region: Region) -> bool:
         """Whether a trusted domain is configured for the region."""
-        return self._partners.state(region) is not None
+        return self._partners.get_domain_state(region) is not None
 
-    def excludes(self, region: Region) -> bool:
+    def is_region_untrusted(self, region: Region) -> bool:
         """Whether the configuration lists no trusted domain for the region."""
-        return self._partners.excludes(region)
+        return self._partners.is_region_untrusted(region)
 
     def write_message(self, key: VerifiedKeyRecord, to: Region, about: AuthorizedRequest | None = None) -> bytes:
         """Return a signed message with the key's shared state for another region.
@@ -80,7 +80,7 @@ class ModuleReplicationMessenger:
         Includes the key material, sealed to the members of that domain, if the region gets a new replica. Raises
         NotPinned, RecordError, ServiceError.
         """
-        partner, identity, metadata = self._require_partner(to), self._identity(), key.metadata
+        partner, identity, metadata = self._get_trusted_domain(to), self._identity(), key.metadata
         shared_state, related = get_shared_properties(metadata), metadata.multi_region
         if shared_state is None or related is None:
             raise RecordError("not a multi-Region key")
@@ -101,7 +101,7 @@ class ModuleReplicationMessenger:
             signers=metadata.signers,
         )
         if about is not None and about.makes_replica:
-            self._require_attributes(partner, to)
+            self._require_same_placement_attributes(partner, to)
         with ExitStack() as cleanup:
             numbers = (
                 [version.number for version in metadata.all_versions]
@@ -125,13 +125,13 @@ class ModuleReplicationMessenger:
         return VerifiedMessage(contents, self._decrypt_material(decoded, contents))
 
     def _verify_message(self, message: bytes, region: Region) -> tuple[ReplicationMessage, MessageContents]:
-        unverified = replication_messages.CONTENTS_CODEC.decode(
+        unverified = replication_messages.MESSAGE_CONTENTS_CODEC.decode(
             replication_messages.MESSAGE_CODEC.decode(message).contents
         )
         # The sender's region is not verified yet, and only selects the trusted domain to verify against. The check
         # stops forged messages, and messages that are redirected from another region.
         return replication_messages.verify_message(
-            message, self._get_own_address(region), self._require_partner(unverified.sender.region)
+            message, self._get_own_address(region), self._get_trusted_domain(unverified.sender.region)
         )
 
     def _decrypt_material(
@@ -147,14 +147,14 @@ class ModuleReplicationMessenger:
             for number, secret in zip(numbers, secrets, strict=True)
         }
 
-    def _require_partner(self, region: Region) -> DomainState:
-        partner = self._partners.state(region)
+    def _get_trusted_domain(self, region: Region) -> DomainState:
+        partner = self._partners.get_domain_state(region)
         # Stops a front end or the coordinator from having key material sealed to a domain of their own.
         if partner is None:
             raise NotPinned("the module has no trusted domain configured for that region")
         return partner
 
-    def _require_attributes(self, partner: DomainState, region: Region) -> None:
+    def _require_same_placement_attributes(self, partner: DomainState, region: Region) -> None:
         """Reject a new replica if its region does not require all the module attributes that this domain requires.
 
         Attributes are labels such as a module's location. Without this check, a caller could use replication to move a

@@ -9,7 +9,7 @@ from keystead.core.protocols.module_session import messages
 from keystead.core.protocols.module_session.connection import ModuleSideConnection
 from keystead.core.protocols.module_session.messages import FRAME_MESSAGE_TYPE, UNSOLICITED_CALL_NUMBER, Call
 from keystead.core.protocols.module_session.rewrapping import REWRAP_FRAME_TYPE, USAGE_FRAME_TYPE
-from keystead.core.protocols.module_session.work import WORK_FRAME_TYPE, get_content_kind
+from keystead.core.protocols.module_session.work import KMS_REQUEST_FRAME_TYPE, get_content_kind
 from keystead.errors import DeviceUnavailable, FormatError, MayNotRewrap, NotPermitted, Refusal
 from keystead.identifiers import OperatorId
 from keystead.primitives.secret import wipe
@@ -77,7 +77,7 @@ class ModuleHandler(ChannelHandler):
         module = self._module
         module.require_in_service()
         kind = get_content_kind(content)
-        if kind == WORK_FRAME_TYPE:
+        if kind == KMS_REQUEST_FRAME_TYPE:
             # Stops any other operator with a session, such as the coordinator or the link service, from submitting
             # requests.
             if operator not in module.serve_operators:

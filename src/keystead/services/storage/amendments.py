@@ -9,13 +9,13 @@ from collections.abc import Awaitable, Callable, Iterable
 from typing import Final, TypeAlias
 
 from keystead.core.objects.amendments import (
-    AMENDMENTS_FORMAT_LEVEL,
-    ObjectMetadataAmendment,
-    build_amendment_marker_path,
-    build_amendment_path,
-    build_amendment_path_prefix,
-    decode_amendment,
-    encode_amendment,
+    METADATA_UPDATES_FORMAT_LEVEL,
+    ObjectMetadataUpdate,
+    build_metadata_update_marker_path,
+    build_metadata_update_path,
+    build_metadata_update_path_prefix,
+    decode_metadata_update,
+    encode_metadata_update,
 )
 from keystead.core.objects.requests import SYSTEM_BUCKET, ObjectName
 from keystead.core.tokens.ciphertext_blob import decode_any_blob
@@ -27,9 +27,9 @@ from keystead.services.storage.ttl_cache import CACHE_TTL_SECONDS, TtlCache
 FormatLevelReader: TypeAlias = Callable[[], Awaitable[int]]
 """Returns the installation's current format level."""
 _MAX_WRITE_ATTEMPTS: Final = 3
-_MARKER_PENDING: Final = b"soon"
+_BUCKET_MARKER_PENDING_CONTENT: Final = b"soon"
 """Content of the marker object that says a bucket has amendments, while a service may have cached its absence."""
-_MARKER_ACTIVE: Final = b"now"
+_BUCKET_MARKER_ACTIVE_CONTENT: Final = b"now"
 """Content of that marker object once every storage service looks for amendments in the bucket."""
 
 
@@ -44,7 +44,7 @@ class DamagedAmendment(ServiceError):
         )
 
 
-class AmendmentStore:
+class MetadataUpdateStore:
     """Stores the records of later changes to objects' metadata, for all buckets. Owned by one event loop."""
 
     def __init__(self, store: ObjectStore, cache: TtlCache, level: FormatLevelReader) -> None:
@@ -58,34 +58,34 @@ class AmendmentStore:
 
         Below that level, services of an older version may be running, which ignore them. Once true, it stays true.
         """
-        self._is_enabled = self._is_enabled or await self._read_format_level() >= AMENDMENTS_FORMAT_LEVEL
+        self._is_enabled = self._is_enabled or await self._read_format_level() >= METADATA_UPDATES_FORMAT_LEVEL
         return self._is_enabled
 
-    async def read(self, name: ObjectName, envelope: str) -> tuple[ObjectMetadataAmendment | None, str]:
+    async def read(self, name: ObjectName, envelope: str) -> tuple[ObjectMetadataUpdate | None, str]:
         """Return an object's metadata update record and the record's ETag, or ``(None, "")`` if it has none.
 
         ``envelope`` is the object's encryption header, which distinguishes it from other objects with the same name.
         Raises DamagedAmendment if the record is corrupt.
         """
-        if not await self.may_exist(name.bucket):
+        if not await self.may_exist_for_bucket(name.bucket):
             return None, ""
-        content, etag = await self._store.get(build_amendment_path(name, envelope))
+        content, etag = await self._store.get(build_metadata_update_path(name, envelope))
         if not content and not etag:
             return None, ""
         try:
-            amendment = decode_amendment(content)
+            amendment = decode_metadata_update(content)
             for data_key in amendment.data_keys:
                 decode_any_blob(data_key.encrypted)
         except FormatError:
             raise DamagedAmendment from None
         return amendment, etag
 
-    async def may_exist(self, bucket: str, /) -> bool:
+    async def may_exist_for_bucket(self, bucket: str, /) -> bool:
         """Whether a bucket has metadata update records, or is about to get its first one."""
         # Also look for the amendments themselves. If only the bucket's marker object were checked and it got lost, all
         # objects would fall back to their original keys and tags.
-        return bool(await self._cache.read(build_amendment_marker_path(bucket))) or await self._cache.has_objects(
-            build_amendment_path_prefix(ObjectName(bucket, ""))
+        return bool(await self._cache.read(build_metadata_update_marker_path(bucket))) or await self._cache.has_objects(
+            build_metadata_update_path_prefix(ObjectName(bucket, ""))
         )
 
     async def enable_for_bucket(self, bucket: str) -> None:
@@ -94,24 +94,22 @@ class AmendmentStore:
         Services skip that check in buckets without such records, because it costs one more object store request per
         client request.
         """
-        marker = build_amendment_marker_path(bucket)
+        marker = build_metadata_update_marker_path(bucket)
         content, _ = await self._store.get(marker)
-        if content == _MARKER_ACTIVE:
+        if content == _BUCKET_MARKER_ACTIVE_CONTENT:
             return
-        await self._store.put(marker, _MARKER_PENDING)
+        await self._store.put(marker, _BUCKET_MARKER_PENDING_CONTENT)
         await asyncio.sleep(2 * CACHE_TTL_SECONDS)  # twice, because the clocks of hosts can run at different rates
-        await self._store.put(marker, _MARKER_ACTIVE)
+        await self._store.put(marker, _BUCKET_MARKER_ACTIVE_CONTENT)
         self._cache.invalidate(marker)
 
-    async def write(
-        self, name: ObjectName, envelope: str, amendment: ObjectMetadataAmendment, expected_etag: str
-    ) -> bool:
+    async def write(self, name: ObjectName, envelope: str, amendment: ObjectMetadataUpdate, expected_etag: str) -> bool:
         """Store a metadata update record if the current one has ``expected_etag``; return False on a conflict.
 
         An empty ``expected_etag`` means that the object must not have such a record yet.
         """
         condition = {"if-match": expected_etag} if expected_etag else {"if-none-match": "*"}
-        path, content = build_amendment_path(name, envelope), encode_amendment(amendment)
+        path, content = build_metadata_update_path(name, envelope), encode_metadata_update(amendment)
         for _ in range(_MAX_WRITE_ATTEMPTS - 1):
             try:
                 return await self._store.put(path, content, condition)
@@ -127,9 +125,9 @@ class AmendmentStore:
 
     async def list_paths(self, name: ObjectName) -> tuple[str, ...]:
         """Return the paths of the metadata update records of an object key, or of a bucket if the key is empty."""
-        if not await self.may_exist(name.bucket):
+        if not await self.may_exist_for_bucket(name.bucket):
             return ()
-        prefix = quote_name(build_amendment_path_prefix(name).partition("/")[2])
+        prefix = quote_name(build_metadata_update_path_prefix(name).partition("/")[2])
         return tuple(
             [
                 f"{SYSTEM_BUCKET}/{entry.text}"

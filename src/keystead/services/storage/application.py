@@ -11,7 +11,7 @@ from xml.etree.ElementTree import tostring
 from aiohttp.web import BaseRequest, Response, StreamResponse
 from msgspec.structs import replace
 
-from keystead.core.objects.bucket_settings import SETTING_CHANGES, SETTING_RENDERERS
+from keystead.core.objects.bucket_settings import SETTING_RENDERER_BY_OPERATION, SETTING_UPDATER_BY_OPERATION
 from keystead.core.objects.cors import CORS_METHODS, build_cors_headers
 from keystead.core.objects.headers import BYPASS_GOVERNANCE_HEADER
 from keystead.core.objects.requests import check_bucket_name, parse_bucket_and_key, parse_s3_request
@@ -19,11 +19,11 @@ from keystead.core.ports import Clock, Randomness
 from keystead.core.protocols.authentication import StorageRequest
 from keystead.core.request_ids import RequestIdGenerator, format_request_id
 from keystead.errors import PeerUnavailable, ServiceError
-from keystead.services.storage.amendments import AmendmentStore, FormatLevelReader
+from keystead.services.storage.amendments import FormatLevelReader, MetadataUpdateStore
 from keystead.services.storage.bodies import RequestBody
 from keystead.services.storage.bucket_records import BucketRecordStore
 from keystead.services.storage.buckets import BucketHandler
-from keystead.services.storage.changes import AmendmentHandler
+from keystead.services.storage.changes import MetadataUpdateHandler
 from keystead.services.storage.copies import CopyHandler
 from keystead.services.storage.data_key_provider import (
     AuthenticationService,
@@ -77,10 +77,10 @@ class StorageApplication:
     ) -> None:
         """``domain`` is the service's own host name; ``report`` is called for internal errors."""
         cache = TtlCache(store, clock)
-        records, amendments = BucketRecordStore(store, cache), AmendmentStore(store, cache, level)
+        records, amendments = BucketRecordStore(store, cache), MetadataUpdateStore(store, cache, level)
         key_provider = DataKeyProvider(authorization, keys, records)
         reader = ClientObjectReader(store, key_provider, amendments, randomness)
-        changes = AmendmentHandler(store, key_provider, reader, amendments, clock)
+        changes = MetadataUpdateHandler(store, key_provider, reader, amendments, clock)
         transfers = TransferLimiter(clock)
         components = (store, key_provider, reader, changes, amendments, transfers, randomness)
         objects, copies, locks = ObjectHandler(*components), CopyHandler(*components), ObjectLockHandler(*components)
@@ -96,8 +96,8 @@ class StorageApplication:
         self.request_counts: Counter[tuple[str, str]] = Counter()
         """Number of requests since startup, by operation and error code."""
         self._handlers: Mapping[str, RequestHandler] = {
-            **dict.fromkeys(SETTING_CHANGES, buckets.update_configuration),
-            **dict.fromkeys(SETTING_RENDERERS, buckets.get_configuration),
+            **dict.fromkeys(SETTING_UPDATER_BY_OPERATION, buckets.update_configuration),
+            **dict.fromkeys(SETTING_RENDERER_BY_OPERATION, buckets.get_configuration),
             "AbortMultipartUpload": uploads.abort,
             "CompleteMultipartUpload": uploads.complete,
             "CopyObject": copies.copy,

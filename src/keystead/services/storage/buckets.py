@@ -8,9 +8,9 @@ from typing import Final
 from aiohttp import ClientResponse
 from aiohttp.web import BaseRequest, Response
 
-from keystead.core.objects.amendments import build_amendment_marker_path
+from keystead.core.objects.amendments import build_metadata_update_marker_path
 from keystead.core.objects.bucket_creation import (
-    GLOBAL_REGION,
+    S3_GLOBAL_ENDPOINT_REGION,
     CreateBucketConfiguration,
     check_new_bucket_name,
     parse_bucket_configuration,
@@ -25,13 +25,13 @@ from keystead.core.objects.lock_validation import check_lock_configuration, chec
 from keystead.core.objects.requests import SYSTEM_BUCKET
 from keystead.errors import ServiceError
 from keystead.identifiers import AccountId
-from keystead.services.storage.amendments import AmendmentStore
+from keystead.services.storage.amendments import MetadataUpdateStore
 from keystead.services.storage.bodies import RequestBody
 from keystead.services.storage.bucket_records import BucketRecordStore
 from keystead.services.storage.data_key_provider import DataKeyProvider, ReceivedRequest
 from keystead.services.storage.lifecycle_tags import put_lifecycle_rules
 from keystead.services.storage.listings import decode_continuation_token, encode_continuation_token, parse_page_size
-from keystead.services.storage.null_versions import wait_after_suspending
+from keystead.services.storage.null_versions import wait_after_suspending_versioning
 from keystead.services.storage.object_store import (
     ObjectStore,
     StoreError,
@@ -44,7 +44,7 @@ from keystead.services.storage.responses import XML_CONTENT_TYPE, build_xml_resp
 from keystead.services.storage.store_products import StoreProduct
 from keystead.services.storage.stored_listings import list_pages
 from keystead.services.storage.stored_objects import Replaced, build_object_path, retry_on_conflict
-from keystead.services.storage.suspended_expiration import check_new_rules, check_suspension
+from keystead.services.storage.suspended_expiration import check_new_lifecycle_rules, check_versioning_suspension
 from keystead.services.storage.upload_records import delete_upload_records, list_upload_digests
 
 _MAX_CONFIGURATION_BYTES: Final = 1024 * 1024
@@ -54,10 +54,10 @@ _MAX_SEAWEEDFS_BUCKET_TAGS: Final = 10
 _UNAVAILABLE_CODE: Final = "ServiceUnavailable"
 _PUT_LIFECYCLE_OPERATION: Final = "PutBucketLifecycleConfiguration"
 _NO_CONTENT_OPERATIONS: Final = ("PutBucketPolicy", "PutBucketTagging")
-_MISSING_LOCK_CODES: Final = ("NoSuchObjectLegalHold", "ObjectLockConfigurationNotFoundError")
+_MISSING_OBJECT_LOCK_ERROR_CODES: Final = ("NoSuchObjectLegalHold", "ObjectLockConfigurationNotFoundError")
 """The codes that object stores use for an object without a legal hold or a retention period."""
 _OBJECT_LOCK_HEADER: Final = "x-amz-bucket-object-lock-enabled"
-_CHECKS_BY_OPERATION: Final[Mapping[str, Callable[[bytes], object]]] = {
+_BODY_VALIDATOR_BY_OPERATION: Final[Mapping[str, Callable[[bytes], object]]] = {
     "PutBucketCors": check_cors_rules,
     _PUT_LIFECYCLE_OPERATION: check_lifecycle_rules,
     "PutBucketTagging": parse_bucket_tags,
@@ -71,7 +71,11 @@ class BucketHandler:
     """Serves requests on buckets. Owned by one event loop."""
 
     def __init__(
-        self, store: ObjectStore, key_provider: DataKeyProvider, records: BucketRecordStore, amendments: AmendmentStore
+        self,
+        store: ObjectStore,
+        key_provider: DataKeyProvider,
+        records: BucketRecordStore,
+        amendments: MetadataUpdateStore,
     ) -> None:
         self._store = store
         self._key_provider = key_provider
@@ -112,7 +116,10 @@ class BucketHandler:
                 require_success(
                     *await self._store.read("PUT", bucket, "tagging", {}, render_tagging_document(configuration.tags))
                 )
-        elif configuration != CreateBucketConfiguration() or (decision.content or decision.region) != GLOBAL_REGION:
+        elif (
+            configuration != CreateBucketConfiguration()
+            or (decision.content or decision.region) != S3_GLOBAL_ENDPOINT_REGION
+        ):
             raise ServiceError(
                 "BucketAlreadyOwnedByYou",
                 "Your previous request to create the named bucket succeeded and you already own it.",
@@ -158,7 +165,7 @@ class BucketHandler:
         # Confirm the deletion, so that one wrong response cannot make this delete live objects' current data keys.
         if not await self._is_missing(bucket):
             raise build_store_unavailable_error()
-        await self._amendments.delete((*amendment_paths, build_amendment_marker_path(bucket)))
+        await self._amendments.delete((*amendment_paths, build_metadata_update_marker_path(bucket)))
         for digest in uploads:
             await delete_upload_records(self._store, digest)
         await self._release_name(decision.account, bucket)
@@ -236,13 +243,13 @@ class BucketHandler:
         """Forward a request that only the object store handles, such as versioning or reading an object's lock."""
         body = await RequestBody(http, received.parsed.headers).read(_MAX_CONFIGURATION_BYTES)
         await self._key_provider.authorize_request(received)
-        if (check := _CHECKS_BY_OPERATION.get(received.parsed.operation.name)) is not None:
+        if (check := _BODY_VALIDATOR_BY_OPERATION.get(received.parsed.operation.name)) is not None:
             check(body)
         query = "&".join(
             f"{name}={quote_name(value)}" if value else name for name, value in received.parsed.parameters.items()
         )
         if body and received.parsed.operation.name == _PUT_LIFECYCLE_OPERATION:
-            await check_new_rules(self._store, received.parsed.target.bucket, body)
+            await check_new_lifecycle_rules(self._store, received.parsed.target.bucket, body)
             await put_lifecycle_rules(
                 self._store, self._amendments, received.parsed.target.bucket, to_store_rules(body)
             )
@@ -252,11 +259,11 @@ class BucketHandler:
         headers = select_headers(received.parsed.headers, (BYPASS_GOVERNANCE_HEADER,))
         is_suspension = received.parsed.operation.name == "PutBucketVersioning" and b"Suspended" in body
         if is_suspension:
-            await check_suspension(self._store, target.bucket)
+            await check_versioning_suspension(self._store, target.bucket)
         response, content = await self._store.read(http.method, name, query, headers, body)
-        _require_forwarded_success(response, content, is_on_object=bool(target.key))
+        _raise_for_forwarded_error(response, content, is_on_object=bool(target.key))
         if is_suspension:
-            await wait_after_suspending(self._store)
+            await wait_after_suspending_versioning(self._store)
         if content and "lifecycle" in received.parsed.parameters:
             content = to_client_rules(content)
         return Response(
@@ -273,7 +280,7 @@ def _check_tag_count(product: StoreProduct, count: int) -> None:
         )
 
 
-def _require_forwarded_success(response: ClientResponse, content: bytes, *, is_on_object: bool) -> None:
+def _raise_for_forwarded_error(response: ClientResponse, content: bytes, *, is_on_object: bool) -> None:
     """Raise ServiceError if a request that was forwarded to the object store failed.
 
     Store-specific codes for a missing retention period or legal hold become NoSuchObjectLockConfiguration.
@@ -281,7 +288,7 @@ def _require_forwarded_success(response: ClientResponse, content: bytes, *, is_o
     try:
         require_success(response, content)
     except StoreError as error:
-        if is_on_object and error.code in _MISSING_LOCK_CODES:
+        if is_on_object and error.code in _MISSING_OBJECT_LOCK_ERROR_CODES:
             raise ServiceError(
                 "NoSuchObjectLockConfiguration",
                 "The object has no Object Lock retention period or legal hold of the requested kind.",

@@ -13,19 +13,19 @@ from aiohttp.web import BaseRequest, Response
 from msgspec.structs import replace
 
 from keystead.core.objects import data_keys, layout
-from keystead.core.objects.amendments import ObjectMetadataAmendment
+from keystead.core.objects.amendments import ObjectMetadataUpdate
 from keystead.core.objects.data_keys import DATA_KEY_TAG
 from keystead.core.objects.descriptions import check_tags
 from keystead.core.objects.locks import is_locked
 from keystead.core.objects.requests import ObjectName
 from keystead.core.ports import Clock
 from keystead.errors import ServiceError
-from keystead.services.storage.amendments import AmendmentStore
+from keystead.services.storage.amendments import MetadataUpdateStore
 from keystead.services.storage.bodies import RequestBody
 from keystead.services.storage.data_key_provider import DataKeyProvider, ReceivedRequest
 from keystead.services.storage.lifecycle_tags import LifecycleConflict, check_tag_change
 from keystead.services.storage.object_store import ObjectStore, require_success
-from keystead.services.storage.orphans import find_orphans
+from keystead.services.storage.orphans import find_orphaned_metadata_updates
 from keystead.services.storage.responses import build_encryption_headers, build_xml_response
 from keystead.services.storage.stored_objects import (
     ClientObjectReader,
@@ -40,7 +40,7 @@ from keystead.services.storage.versions import VERSION_HEADER
 FindObject: TypeAlias = Callable[[], Awaitable[StoredObject]]
 
 
-class AmendmentHandler:
+class MetadataUpdateHandler:
     """Serves RewrapObject and the tagging operations. Owned by one event loop."""
 
     def __init__(
@@ -48,7 +48,7 @@ class AmendmentHandler:
         store: ObjectStore,
         key_provider: DataKeyProvider,
         reader: ClientObjectReader,
-        amendments: AmendmentStore,
+        amendments: MetadataUpdateStore,
         clock: Clock,
     ) -> None:
         self._store = store
@@ -61,7 +61,7 @@ class AmendmentHandler:
         """Re-encrypt an object's data key under another KMS key, or under the newest material of the same key."""
         target = received.parsed.target
 
-        async def rewrap_data_key(stored_object: StoredObject) -> ObjectMetadataAmendment:
+        async def rewrap_data_key(stored_object: StoredObject) -> ObjectMetadataUpdate:
             new = (await self._key_provider.reencrypt_data_key(received, stored_object.data_keys)).stored
             # The owner of the new key could make the version unreadable, which its lock is there to prevent.
             if new.key_arn != stored_object.data_key.key_arn and is_locked(
@@ -76,7 +76,9 @@ class AmendmentHandler:
         if not await self._amendments.is_enabled():
             await self._key_provider.authorize_request(received)
             raise ServiceError("InvalidRequest", "Finish the upgrade of the service first: keystead upgrade finish")
-        amended = await self.amend(target, lambda: self._reader.find_for_request(received, target, {}), rewrap_data_key)
+        amended = await self.update_metadata(
+            target, lambda: self._reader.find_for_request(received, target, {}), rewrap_data_key
+        )
         return Response(status=HTTPStatus.NO_CONTENT, headers=build_encryption_headers(amended.data_keys[0].key_arn))
 
     async def get_tagging(self, received: ReceivedRequest, _http: BaseRequest) -> Response:
@@ -104,12 +106,12 @@ class AmendmentHandler:
         await self._key_provider.authorize_request(received)
         target, headers = received.parsed.target, {}
 
-        async def apply_tags(stored_object: StoredObject) -> ObjectMetadataAmendment:
+        async def apply_tags(stored_object: StoredObject) -> ObjectMetadataUpdate:
             headers.update(_select_version_header(stored_object))
             return replace(stored_object.state, tags=tags)
 
         if await self._amendments.is_enabled():
-            await self.amend(target, lambda: self._reader.find(target, {}), apply_tags)
+            await self.update_metadata(target, lambda: self._reader.find(target, {}), apply_tags)
         else:
             await self._replace_tags_in_store(target, tags)
         return headers
@@ -124,9 +126,9 @@ class AmendmentHandler:
             *await self._store.read("PUT", build_object_path(name), build_version_query(name, "tagging"), {}, document)
         )
 
-    async def amend(
-        self, name: ObjectName, find: FindObject, change: Callable[[StoredObject], Awaitable[ObjectMetadataAmendment]]
-    ) -> ObjectMetadataAmendment:
+    async def update_metadata(
+        self, name: ObjectName, find: FindObject, change: Callable[[StoredObject], Awaitable[ObjectMetadataUpdate]]
+    ) -> ObjectMetadataUpdate:
         """Apply ``change`` to an object's tags, metadata and data key; store and return the resulting record.
 
         Retries if another request updates the metadata concurrently. If another request replaces the object, the update
@@ -134,7 +136,7 @@ class AmendmentHandler:
         """
         await self._amendments.enable_for_bucket(name.bucket)
 
-        async def attempt() -> ObjectMetadataAmendment:
+        async def attempt() -> ObjectMetadataUpdate:
             stored_object = await find()
             stored_object.response.close()
             amended = await change(stored_object)
@@ -148,7 +150,7 @@ class AmendmentHandler:
 
         return await retry_on_conflict(attempt)
 
-    async def _recheck_tags(self, stored_object: StoredObject, amended: ObjectMetadataAmendment) -> None:
+    async def _recheck_tags(self, stored_object: StoredObject, amended: ObjectMetadataUpdate) -> None:
         """Undo a change of tags and raise LifecycleConflict, if it conflicts with a lifecycle rule added meanwhile."""
         try:
             await check_tag_change(self._store, stored_object, amended.tags)
@@ -167,7 +169,7 @@ class AmendmentHandler:
         scope = ObjectName(name.bucket, name.key)
         with suppress(ServiceError):
             await self._amendments.delete(
-                await find_orphans(self._store, scope, await self._amendments.list_paths(scope))
+                await find_orphaned_metadata_updates(self._store, scope, await self._amendments.list_paths(scope))
             )
 
 

@@ -12,15 +12,15 @@ import aiohttp
 from aiohttp.web import BaseRequest, Response
 from msgspec.structs import replace
 
-from keystead.core.objects.amendments import ObjectMetadataAmendment
+from keystead.core.objects.amendments import ObjectMetadataUpdate
 from keystead.core.objects.data_keys import ENVELOPE_HEADER, EnvelopeMetadata
 from keystead.core.objects.descriptions import (
     TAGGING_HEADER,
     format_tagging_header,
     is_persistent_header,
-    list_empty_metadata,
-    merge_copy_description,
-    parse_description,
+    list_empty_metadata_headers,
+    merge_copied_object_headers,
+    parse_object_metadata_headers,
     parse_tagging_header,
     select_persistent_headers,
 )
@@ -44,7 +44,7 @@ from keystead.services.storage.responses import (
 )
 from keystead.services.storage.stored_objects import Replaced, StoredObject, build_object_path, retry_on_conflict
 from keystead.services.storage.versions import NULL_VERSION, VERSION_HEADER, read_versioning
-from keystead.services.storage.writes import WRITE_CONDITIONS, supports_conditional_put, write_object
+from keystead.services.storage.writes import CONDITIONAL_WRITE_HEADERS, supports_conditional_put, write_object
 
 
 class _SourceIsKept(Exception):
@@ -97,8 +97,8 @@ class CopyHandler(ObjectHandlerBase):
                 raise _SourceIsKept
             return latest_source[0]
 
-        amended = await self._changes.amend(
-            parsed.target, find, lambda source_object: self._build_copy_state(received, source_object)
+        amended = await self._changes.update_metadata(
+            parsed.target, find, lambda source_object: self._build_copy_metadata(received, source_object)
         )
         modified = latest_source[0].response.headers["Last-Modified"]
         return _build_copy_response(
@@ -109,9 +109,9 @@ class CopyHandler(ObjectHandlerBase):
         """Store the ciphertext again, with the data key encrypted for the new object."""
         parsed = received.parsed
         source_object = await self._reader.find_source(received)
-        state = await self._build_copy_state(received, source_object)
+        state = await self._build_copy_metadata(received, source_object)
         self._store.require_capacity(source_object.stored_size)
-        conditions = select_headers(parsed.headers, WRITE_CONDITIONS)
+        conditions = select_headers(parsed.headers, CONDITIONAL_WRITE_HEADERS)
         # Without a condition, the copy would overwrite any write that finishes while it runs with the old content.
         is_guarded = replaces_source and not conditions and await supports_conditional_put(self._store, parsed.target)
         headers = (
@@ -120,7 +120,7 @@ class CopyHandler(ObjectHandlerBase):
             | {"content-length": str(source_object.stored_size)}
         )
         headers |= {"if-match": source_object.etag} if is_guarded else conditions
-        with self._transfers.begin(http) as transfer:
+        with self._transfers.track_transfer(http) as transfer:
             async with await self._reader.open_ciphertext(source_object) as source:
                 try:
                     response = await write_object(
@@ -138,19 +138,19 @@ class CopyHandler(ObjectHandlerBase):
             response_headers["x-amz-copy-source-version-id"] = source_object.response.headers[VERSION_HEADER]
         return _build_copy_response(response.headers.get("ETag", ""), response.headers["Date"], response_headers)
 
-    async def _build_copy_state(
+    async def _build_copy_metadata(
         self, received: ReceivedRequest, source_object: StoredObject
-    ) -> ObjectMetadataAmendment:
+    ) -> ObjectMetadataUpdate:
         """Return the data key, tags and metadata that the copy will have."""
         headers = received.parsed.headers
         keeps_tags = headers.get(f"{TAGGING_HEADER}-directive", "COPY").upper() != "REPLACE"
         keeps_metadata = headers.get(METADATA_DIRECTIVE_HEADER, "COPY").upper() != "REPLACE"
         new_description = {
             name: value.encode("latin-1").decode(errors="replace")
-            for name, value in select_persistent_headers(parse_description(headers)).items()
+            for name, value in select_persistent_headers(parse_object_metadata_headers(headers)).items()
         }
         if keeps_metadata:
-            new_description = merge_copy_description(source_object.description, new_description)
+            new_description = merge_copied_object_headers(source_object.description, new_description)
         tags = source_object.state.tags if keeps_tags else parse_tagging_header(headers.get(TAGGING_HEADER, ""))
         data_key = await self._key_provider.reencrypt_data_key(
             received,
@@ -161,13 +161,13 @@ class CopyHandler(ObjectHandlerBase):
         sealed = source_object.envelope.seal if source_object.state.description is None else source_object.state.seal
         with data_key.secret as key:
             if source_object.envelope.seal and not keeps_metadata:
-                sealed = streams.seal_description(new_description, key.view, self._randomness)
+                sealed = streams.authenticate_metadata_headers(new_description, key.view, self._randomness)
         return replace(
             source_object.state.with_data_key(data_key.stored), tags=tags, description=new_description, seal=sealed
         )
 
 
-def _build_put_headers(state: ObjectMetadataAmendment) -> dict[str, str]:
+def _build_put_headers(state: ObjectMetadataUpdate) -> dict[str, str]:
     """Return the PutObject headers that store a copy with this data key, tags and metadata.
 
     Raises ServiceError for a header that the object store may drop, because the copy would then fail authentication.
@@ -180,7 +180,9 @@ def _build_put_headers(state: ObjectMetadataAmendment) -> dict[str, str]:
                 f"The header {name} of the source object cannot be copied. Use the metadata directive REPLACE.",
             )
     headers = {name: value.encode().decode("latin-1") for name, value in described.items()}
-    headers[ENVELOPE_HEADER] = EnvelopeMetadata(state.data_keys[0], state.seal, list_empty_metadata(described)).encode()
+    headers[ENVELOPE_HEADER] = EnvelopeMetadata(
+        state.data_keys[0], state.seal, list_empty_metadata_headers(described)
+    ).encode()
     return headers | ({TAGGING_HEADER: format_tagging_header(state.tags)} if state.tags else {})
 
 

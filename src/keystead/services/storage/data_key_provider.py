@@ -16,7 +16,7 @@ from keystead.errors import FormatError, ServiceError
 from keystead.identifiers import AccountId, Region, parse_arn
 from keystead.primitives.secret import Secret
 from keystead.services.storage.bucket_records import BucketRecordStore
-from keystead.transport.clients.authentication_client import StoragePermission
+from keystead.transport.clients.authentication_client import AuthorizedStorageRequest
 
 T = TypeVar("T")
 _KEY_NOT_FOUND_CODE: Final = "NotFoundException"
@@ -35,7 +35,7 @@ class ReceivedRequest(msgspec.Struct, frozen=True, gc=False):
 class AuthenticationService(Protocol):
     """The part of the authentication service that the storage service calls."""
 
-    def authorize(self, request: StorageRequest) -> Awaitable[StoragePermission]:
+    def authorize(self, request: StorageRequest) -> Awaitable[AuthorizedStorageRequest]:
         """Authorize an S3 request, and return the authenticated KMS requests that it needs.
 
         Raises ServiceError, PeerUnavailable.
@@ -77,7 +77,7 @@ class DataKeyProvider:
         self._default_key_locks: defaultdict[AccountId, asyncio.Lock] = defaultdict(asyncio.Lock)
         """By account; held while the account's default key is created."""
 
-    async def authorize_request(self, received: ReceivedRequest, **extra_fields: Any) -> StoragePermission:  # noqa: ANN401 - fields of StorageRequest
+    async def authorize_request(self, received: ReceivedRequest, **extra_fields: Any) -> AuthorizedStorageRequest:  # noqa: ANN401 - fields of StorageRequest
         """Authorize a request. ``extra_fields`` add what was read from its body or from the object store.
 
         Raises ServiceError with Amazon S3's error code, or PeerUnavailable.
@@ -91,7 +91,9 @@ class DataKeyProvider:
     async def generate_data_key(self, received: ReceivedRequest, *, has_parts: bool) -> DataKey:
         """Return a new data key for the object that the request stores; raises as ``authorize_request`` does."""
         response, _ = await self._execute_with_default_key(received)
-        return DataKey(Secret.from_result(response.plaintext), _to_stored_data_key(response, has_parts=has_parts))
+        return DataKey(
+            Secret.from_library_bytes(response.plaintext), _to_stored_data_key(response, has_parts=has_parts)
+        )
 
     async def decrypt_data_keys(self, received: ReceivedRequest, *stored: Sequence[StoredDataKey]) -> list[Secret]:
         """Return the plaintext data keys that the request uses; the caller wipes them.
@@ -107,7 +109,7 @@ class DataKeyProvider:
         try:
             for index in range(len(permitted.request.key_requests)):
                 response = await self._execute_key_request(permitted, index)
-                secrets.append(Secret.from_result(response.plaintext))
+                secrets.append(Secret.from_library_bytes(response.plaintext))
         except BaseException:
             for secret in secrets:
                 secret.wipe()
@@ -137,7 +139,9 @@ class DataKeyProvider:
                 received, data_keys=chosen, copies_tags=copies_tags
             )
             plaintext = (await self._execute_key_request(permitted, 1)).plaintext if needs_plaintext else bytes(1)
-            return DataKey(Secret.from_result(plaintext), _to_stored_data_key(response, has_parts=stored[0].has_parts))
+            return DataKey(
+                Secret.from_library_bytes(plaintext), _to_stored_data_key(response, has_parts=stored[0].has_parts)
+            )
 
         return await _try_newest_first((stored,), encrypt)
 
@@ -145,7 +149,7 @@ class DataKeyProvider:
         self,
         received: ReceivedRequest,
         **extra_fields: Any,  # noqa: ANN401 - as above
-    ) -> tuple[_KmsResponse, StoragePermission]:
+    ) -> tuple[_KmsResponse, AuthorizedStorageRequest]:
         """Execute the first KMS request that an S3 request needs, creating the account's default key if it is missing.
 
         Returns the KMS response and the authorization result.
@@ -160,7 +164,7 @@ class DataKeyProvider:
         permitted = await self.authorize_request(received, **extra_fields)
         return await self._execute_key_request(permitted), permitted
 
-    async def _execute_key_request(self, permitted: StoragePermission, index: int = 0) -> _KmsResponse:
+    async def _execute_key_request(self, permitted: AuthorizedStorageRequest, index: int = 0) -> _KmsResponse:
         request = permitted.request.key_requests[index]
         return _response_decoder.decode(await self._keys.execute(request, permitted.voucher, permitted.request.region))
 

@@ -15,13 +15,13 @@ from msgspec.structs import replace
 from keystead.core.objects.documents import XmlContent, encode_document, get_local_name, parse_document
 from keystead.core.objects.key_encoding import decode_object_key, encode_object_key
 from keystead.core.objects.requests import ObjectName
-from keystead.core.protocols.authentication import MAX_DELETED_OBJECTS
+from keystead.core.protocols.authentication import MAX_OBJECTS_PER_DELETE_REQUEST
 from keystead.errors import ServiceError
 from keystead.services.storage import null_versions
-from keystead.services.storage.null_versions import VersionStack
+from keystead.services.storage.null_versions import ObjectVersions
 from keystead.services.storage.object_store import ObjectStore, require_success
 from keystead.services.storage.part_records import gather_in_batches
-from keystead.services.storage.remnants import remove_remnant
+from keystead.services.storage.remnants import remove_ceph_deletion_leftover
 from keystead.services.storage.responses import extract_object_headers, to_store_etags
 from keystead.services.storage.running_writes import RunningWrite
 from keystead.services.storage.store_products import StoreProduct
@@ -33,10 +33,10 @@ from keystead.services.storage.versions import (
     build_invalid_version_error,
     read_versioning,
 )
-from keystead.services.storage.writes import check_no_overlap, needs_exclusive_commit, track_write
+from keystead.services.storage.writes import check_no_concurrent_write, needs_exclusive_commit, track_write
 
 _ALLOWED_ELEMENTS: Final = frozenset(("Key", "VersionId", "ETag"))
-_EMPTY_VERSION_STACK: Final = VersionStack()
+_NO_OBJECT_VERSIONS: Final = ObjectVersions()
 
 
 class Deletion(msgspec.Struct, frozen=True, gc=False):
@@ -52,7 +52,7 @@ class _DeletionPlan(msgspec.Struct):
 
     accepted: list[Deletion] = []
     rejected: list[tuple[ObjectName, ServiceError]] = []
-    stacks: dict[str, VersionStack] = {}
+    stacks: dict[str, ObjectVersions] = {}
     """The versions of each key. Only filled for SeaweedFS, and only in a versioned bucket."""
 
 
@@ -64,8 +64,8 @@ def parse_deletions(bucket: str, body: bytes) -> tuple[list[Deletion], bool]:
     """
     root = parse_document(body)
     elements = root.findall("{*}Object")
-    if not 0 < len(elements) <= MAX_DELETED_OBJECTS:
-        raise ServiceError("MalformedXML", f"The request must list 1 to {MAX_DELETED_OBJECTS} objects.")
+    if not 0 < len(elements) <= MAX_OBJECTS_PER_DELETE_REQUEST:
+        raise ServiceError("MalformedXML", f"The request must list 1 to {MAX_OBJECTS_PER_DELETE_REQUEST} objects.")
     deletions = []
     for element in elements:
         members = {get_local_name(member): member.text or "" for member in element}
@@ -99,9 +99,9 @@ async def delete_object(store: ObjectStore, deletion: Deletion, headers: Mapping
         for _, error in plan.rejected:
             raise error
         (accepted,) = plan.accepted
-        name, stack = accepted.name, plan.stacks.get(accepted.name.key, _EMPTY_VERSION_STACK)
+        name, stack = accepted.name, plan.stacks.get(accepted.name.key, _NO_OBJECT_VERSIONS)
         result: Mapping[str, str]
-        if stack.is_null_current and name.version not in ("", NULL_VERSION):
+        if stack.is_null_version_current and name.version not in ("", NULL_VERSION):
             # Use DeleteObjects: with SeaweedFS's DeleteObject, the version ``null`` would stop being the current one.
             result = _to_delete_object_headers(
                 name, await _send_delete_objects(store, plan.accepted, headers, is_quiet=False)
@@ -157,17 +157,17 @@ async def _plan_deletions(store: ObjectStore, deletions: Sequence[Deletion], wri
     for deletion in deletions:
         if versioning == "Suspended" or (versioning and deletion.name.version):
             version_ids[deletion.name.key].add(deletion.name.version)
-    reads = [partial(null_versions.read_version_stack, store, ObjectName(bucket, key)) for key in version_ids]
+    reads = [partial(null_versions.read_object_versions, store, ObjectName(bucket, key)) for key in version_ids]
     plan.stacks = dict(zip(version_ids, await gather_in_batches(reads), strict=True))
     for deletion in deletions:
-        name, stack = deletion.name, plan.stacks.get(deletion.name.key, _EMPTY_VERSION_STACK)
+        name, stack = deletion.name, plan.stacks.get(deletion.name.key, _NO_OBJECT_VERSIONS)
         try:
             if deletion.etag and store.product is StoreProduct.CEPH:
                 raise ServiceError("NotImplemented", "The object store (Ceph) ignores conditions on deletions.")
             if store.product is StoreProduct.SEAWEEDFS and not versioning and name.version not in ("", NULL_VERSION):
                 raise build_invalid_version_error()  # SeaweedFS would ignore the version, and delete the object
             if deletion.etag:
-                await check_no_overlap(store, name, write)
+                await check_no_concurrent_write(store, name, write)
             stack.check_deletion(name.version, version_ids[name.key])
             is_suspended = versioning == "Suspended" and not name.version
             plan.accepted.append(_plan_deletion_without_null_marker(deletion, stack) if is_suspended else deletion)
@@ -176,14 +176,14 @@ async def _plan_deletions(store: ObjectStore, deletions: Sequence[Deletion], wri
     return plan
 
 
-def _plan_deletion_without_null_marker(deletion: Deletion, stack: VersionStack) -> Deletion:
+def _plan_deletion_without_null_marker(deletion: Deletion, stack: ObjectVersions) -> Deletion:
     """Rewrite a deletion in a bucket with suspended versioning so that it creates no delete marker.
 
     Such a marker would have the version ID ``null``, which SeaweedFS mishandles.
     """
-    if deletion.etag and not stack.is_null_current and not stack.needs_delete_marker:
+    if deletion.etag and not stack.is_null_version_current and not stack.needs_delete_marker:
         raise ServiceError("PreconditionFailed", "At least one of the pre-conditions you specified did not hold")
-    if stack.has_null_marker:
+    if stack.has_null_delete_marker:
         return deletion
     if stack.needs_delete_marker:
         raise null_versions.build_null_delete_marker_error()
@@ -195,7 +195,7 @@ async def _finish_null_version_deletions(store: ObjectStore, plan: _DeletionPlan
     for name in names:
         if name.key in plan.stacks:
             await null_versions.finish_null_version_deletion(store, name, plan.stacks[name.key])
-    await gather_in_batches([partial(remove_remnant, store, build_object_path(name)) for name in names])
+    await gather_in_batches([partial(remove_ceph_deletion_leftover, store, build_object_path(name)) for name in names])
 
 
 async def _send_delete_objects(

@@ -13,16 +13,16 @@ from hashlib import md5
 from http import HTTPStatus
 from typing import Final
 
-from keystead.core.objects.amendments import build_amendment_path_prefix
+from keystead.core.objects.amendments import build_metadata_update_path_prefix
 from keystead.core.objects.data_keys import parse_tagging_document
 from keystead.core.objects.documents import get_local_name
 from keystead.core.objects.key_encoding import decode_object_key, encode_object_key
 from keystead.core.objects.lifecycle import TagFilter, find_tag_filters
 from keystead.core.objects.requests import ObjectName
 from keystead.errors import FormatError, ServiceError
-from keystead.services.storage.amendments import AmendmentStore
+from keystead.services.storage.amendments import MetadataUpdateStore
 from keystead.services.storage.object_store import ObjectStore, StoreError, require_success
-from keystead.services.storage.stored_listings import VERSION_LISTING, StoredListing
+from keystead.services.storage.stored_listings import VERSION_LISTING, ObjectStoreListing
 from keystead.services.storage.stored_objects import ObjectReader, StoredObject, build_object_path, build_version_query
 from keystead.services.storage.versions import VERSION_HEADER
 
@@ -49,7 +49,7 @@ async def check_tag_change(store: ObjectStore, stored_object: StoredObject, tags
         )
 
 
-async def put_lifecycle_rules(store: ObjectStore, amendments: AmendmentStore, bucket: str, rules: bytes) -> None:
+async def put_lifecycle_rules(store: ObjectStore, amendments: MetadataUpdateStore, bucket: str, rules: bytes) -> None:
     """Replace a bucket's lifecycle rules; raises LifecycleConflict if a new one would apply incorrectly."""
     former_rules = await read_lifecycle_rules(store, bucket)
     known = {(former.prefix, former.tags) for former in find_tag_filters(former_rules)}
@@ -63,7 +63,9 @@ async def put_lifecycle_rules(store: ObjectStore, amendments: AmendmentStore, bu
         raise
 
 
-async def _check_bucket(store: ObjectStore, amendments: AmendmentStore, bucket: str, filters: list[TagFilter]) -> None:
+async def _check_bucket(
+    store: ObjectStore, amendments: MetadataUpdateStore, bucket: str, filters: list[TagFilter]
+) -> None:
     if not filters:
         return
     # The name of an amendment has only a digest of the object's key, so the keys have to come from a listing of the
@@ -74,7 +76,7 @@ async def _check_bucket(store: ObjectStore, amendments: AmendmentStore, bucket: 
     reader = ObjectReader(store, amendments)
     for prefix in sorted({tag_filter.prefix for tag_filter in filters}):
         async for name in _list_versions(store, bucket, prefix):
-            if build_amendment_path_prefix(name) in amended:
+            if build_metadata_update_path_prefix(name) in amended:
                 await _check_listed_version(store, reader, filters, name)
 
 
@@ -119,7 +121,7 @@ async def _read_original_tags(store: ObjectStore, stored_object: StoredObject) -
 
 
 async def _list_versions(store: ObjectStore, bucket: str, prefix: str) -> AsyncIterator[ObjectName]:
-    listing, marker, count = StoredListing(store, bucket, VERSION_LISTING), ("", ""), 0
+    listing, marker, count = ObjectStoreListing(store, bucket, VERSION_LISTING), ("", ""), 0
     while listing.has_more:
         if count >= _MAX_CHECKED_VERSIONS:
             raise ServiceError(

@@ -29,7 +29,7 @@ from keystead.services.storage.stored_listings import (
     UPLOAD_LISTING,
     VERSION_LISTING,
     ListingKind,
-    StoredListing,
+    ObjectStoreListing,
 )
 
 _MAX_PAGE_SIZE_DIGITS: Final = 10
@@ -95,14 +95,14 @@ class ListingHandler:
         kind, parameters = _LISTING_KINDS[received.parsed.operation.name], received.parsed.parameters
         page = _parse_page_request(kind, parameters)
         fill = _fill_with_uploads if kind is UPLOAD_LISTING else _fill_page
-        await fill(page, StoredListing(self._store, received.parsed.target.bucket, kind))
+        await fill(page, ObjectStoreListing(self._store, received.parsed.target.bucket, kind))
         if kind is VERSION_LISTING and self._store.product is StoreProduct.SEAWEEDFS:
-            _move_null_versions(page.entries)
+            _reorder_null_versions(page.entries)
         members = _render_page(page, kind, parameters, received.parsed.target.bucket)
         return build_xml_response(encode_document(kind.root_element, members))
 
 
-async def _fill_page(page: ListingPage, listing: StoredListing) -> None:
+async def _fill_page(page: ListingPage, listing: ObjectStoreListing) -> None:
     """Read pages of the object store until the client's page is full, or nothing is left."""
     name, identifier = encode_key_prefix(page.start_after), page.start_after_id
     if page.start_after and page.get_common_prefix(page.start_after) == page.start_after:
@@ -113,14 +113,14 @@ async def _fill_page(page: ListingPage, listing: StoredListing) -> None:
             with suppress(FormatError):  # not written by the storage service
                 if not page.add(entry, decode_object_key(name), identifier):
                     return
-            if listing.name_resolver.is_budget_low and page.last_key:
+            if listing.name_resolver.is_near_query_limit and page.last_key:
                 page.is_truncated = True
                 return
         if page.last_key in page.prefixes[-1:]:
             name, identifier = encode_key_prefix(page.last_key) + MAX_UNICODE_CHARACTER, ""
 
 
-async def _fill_with_uploads(page: ListingPage, listing: StoredListing) -> None:
+async def _fill_with_uploads(page: ListingPage, listing: ObjectStoreListing) -> None:
     """Read all uploads, and fill the client's page in the order of their keys."""
     found: list[tuple[str, str, Element]] = []
     async for name, entry in listing.list_uploads(encode_key_prefix(page.prefix)):
@@ -233,7 +233,7 @@ def _render_continuation(
         yield "NextContinuationToken", encode_continuation_token(page.last_key)
 
 
-def _move_null_versions(entries: list[tuple[str, dict[str, str | int]]]) -> None:
+def _reorder_null_versions(entries: list[tuple[str, dict[str, str | int]]]) -> None:
     """Move each version ``null`` in front of the older versions of its key, because SeaweedFS lists it last.
 
     Other versions keep their order. Their timestamps are unreliable, because SeaweedFS updates them when a lock

@@ -18,14 +18,14 @@ _MAX_QUERIES_PER_PAGE: Final = 2_000
 """Limit on object store queries for one page of a listing. A name with 30 control characters needs half of them."""
 
 
-class NameResolver:
+class ListedNameResolver:
     """Resolves the names of one page, with a bounded number of queries."""
 
     def __init__(self) -> None:
         self._query_count = 0
 
     @property
-    def is_budget_low(self) -> bool:
+    def is_near_query_limit(self) -> bool:
         """Whether too few object store queries are left to resolve another name, so the listing page should end."""
         return self._query_count > _MAX_QUERIES_PER_PAGE // 2
 

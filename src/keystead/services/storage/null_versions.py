@@ -35,7 +35,7 @@ _TIME_RESOLUTION_SECONDS: Final = 1.0
 _NULL_VERSION_QUERY_STRING: Final = f"versionId={NULL_VERSION}"
 
 
-class VersionStack(msgspec.Struct, frozen=True, gc=False):
+class ObjectVersions(msgspec.Struct, frozen=True, gc=False):
     """The versions of one object in SeaweedFS."""
 
     versions: Sequence[StoredVersion] = ()
@@ -44,26 +44,26 @@ class VersionStack(msgspec.Struct, frozen=True, gc=False):
     """When the version ``null`` was written, if there is one with content."""
 
     @property
-    def has_null_marker(self) -> bool:
+    def has_null_delete_marker(self) -> bool:
         """Whether there is a delete marker with the version ID ``null``, which earlier Keystead releases allowed."""
         return any(version.id == NULL_VERSION for version in self.versions)
 
     @property
-    def is_null_current(self) -> bool:
+    def is_null_version_current(self) -> bool:
         """Whether the object's current version has the version ID ``null`` and is not a delete marker."""
         return self.null_modified is not None and not any(version.is_latest for version in self.versions)
 
     @property
     def needs_delete_marker(self) -> bool:
         """Whether deleting the object needs a delete marker, because another version would otherwise be current."""
-        return not self.has_null_marker and any(not version.is_delete_marker for version in self.versions[:1])
+        return not self.has_null_delete_marker and any(not version.is_delete_marker for version in self.versions[:1])
 
     def check_deletion(self, version_id: str, deleted_together: Collection[str]) -> None:
         """Raise ServiceError NotImplemented if deleting these versions would make SeaweedFS serve the wrong one."""
         remaining = [version for version in self.versions if version.id not in deleted_together]
         if (
             version_id == NULL_VERSION
-            and self.has_null_marker
+            and self.has_null_delete_marker
             and len({_is_ascending_version_id(v.id) for v in remaining}) > 1
         ):
             raise _build_unsupported_error(
@@ -101,18 +101,18 @@ def _is_ascending_version_id(version_id: str) -> bool:
     return version_id < "4"
 
 
-async def read_version_stack(store: ObjectStore, name: ObjectName) -> VersionStack:
+async def read_object_versions(store: ObjectStore, name: ObjectName) -> ObjectVersions:
     """Return the versions of an object."""
     response, body = await store.read("HEAD", build_object_path(name), _NULL_VERSION_QUERY_STRING)
     if response.status == HTTPStatus.NOT_FOUND:
-        return VersionStack(await list_versions(store, name))
+        return ObjectVersions(await list_versions(store, name))
     require_success(response, body)
-    return VersionStack(await list_versions(store, name), parsedate_to_datetime(response.headers["Last-Modified"]))
+    return ObjectVersions(await list_versions(store, name), parsedate_to_datetime(response.headers["Last-Modified"]))
 
 
-async def finish_null_version_deletion(store: ObjectStore, name: ObjectName, stack: VersionStack) -> None:
+async def finish_null_version_deletion(store: ObjectStore, name: ObjectName, stack: ObjectVersions) -> None:
     """Clean up after deleting the version with the ID ``null``, because SeaweedFS deletes it only partly."""
-    if stack.has_null_marker:
+    if stack.has_null_delete_marker:
         marker = f"{build_object_path(name)}{SEAWEEDFS_VERSIONS_SUFFIX}/v_{NULL_VERSION}"
         require_success(*await store.read("DELETE", marker, _NULL_VERSION_QUERY_STRING))
     if stack.versions:
@@ -125,8 +125,8 @@ async def can_evaluate_conditions(store: ObjectStore, name: ObjectName) -> bool:
     """Whether SeaweedFS would evaluate a conditional PutObject against the current version only."""
     if await read_versioning(store, name.bucket) != "Suspended":
         return True
-    stack = await read_version_stack(store, name)
-    return stack.is_null_current or (stack.null_modified is None and not stack.needs_delete_marker)
+    stack = await read_object_versions(store, name)
+    return stack.is_null_version_current or (stack.null_modified is None and not stack.needs_delete_marker)
 
 
 async def require_new_version_visible(store: ObjectStore, name: ObjectName, version_id: str) -> None:
@@ -136,7 +136,7 @@ async def require_new_version_visible(store: ObjectStore, name: ObjectName, vers
     """
     if store.product is not StoreProduct.SEAWEEDFS or not version_id or not _is_ascending_version_id(version_id):
         return
-    if VersionStack(await list_versions(store, name)).has_null_marker:
+    if ObjectVersions(await list_versions(store, name)).has_null_delete_marker:
         await store.read(
             "DELETE", build_object_path(name), build_version_query(ObjectName(name.bucket, name.key, version_id))
         )
@@ -146,7 +146,7 @@ async def require_new_version_visible(store: ObjectStore, name: ObjectName, vers
         )
 
 
-async def wait_after_suspending(store: ObjectStore) -> None:
+async def wait_after_suspending_versioning(store: ObjectStore) -> None:
     """Wait until new writes get a later timestamp than all existing versions, so that their order is known."""
     if store.product is StoreProduct.SEAWEEDFS:
         await asyncio.sleep(_TIME_RESOLUTION_SECONDS)

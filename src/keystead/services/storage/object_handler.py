@@ -1,8 +1,8 @@
 """The base class of the handlers that read and write objects."""
 
 from keystead.core.ports import Randomness
-from keystead.services.storage.amendments import AmendmentStore
-from keystead.services.storage.changes import AmendmentHandler
+from keystead.services.storage.amendments import MetadataUpdateStore
+from keystead.services.storage.changes import MetadataUpdateHandler
 from keystead.services.storage.data_key_provider import DataKeyProvider
 from keystead.services.storage.object_store import ObjectStore
 from keystead.services.storage.stored_objects import ClientObjectReader
@@ -17,8 +17,8 @@ class ObjectHandlerBase:
         store: ObjectStore,
         key_provider: DataKeyProvider,
         reader: ClientObjectReader,
-        changes: AmendmentHandler,
-        amendments: AmendmentStore,
+        changes: MetadataUpdateHandler,
+        amendments: MetadataUpdateStore,
         transfers: TransferLimiter,
         randomness: Randomness,
     ) -> None:

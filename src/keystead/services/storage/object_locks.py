@@ -6,7 +6,7 @@ from typing import Final
 from aiohttp.web import BaseRequest, Response
 from msgspec.structs import replace
 
-from keystead.core.objects.amendments import ObjectMetadataAmendment
+from keystead.core.objects.amendments import ObjectMetadataUpdate
 from keystead.core.objects.headers import BYPASS_GOVERNANCE_HEADER
 from keystead.core.objects.lock_validation import check_legal_hold, check_retention
 from keystead.errors import ServiceError
@@ -41,7 +41,7 @@ class ObjectLockHandler(ObjectHandlerBase):
         stored_object.response.close()
         name = replace(name, version=stored_object.response.headers.get(VERSION_HEADER, name.version))
         if self._store.product is StoreProduct.SEAWEEDFS:
-            await self._prepare_seaweedfs(replace(stored_object, name=name))
+            await self._prepare_for_seaweedfs_lock(replace(stored_object, name=name))
         headers = select_headers(received.parsed.headers, (BYPASS_GOVERNANCE_HEADER,))
         response, content = await self._store.read(
             "PUT", build_object_path(name), build_version_query(name, subresource), headers, body
@@ -49,7 +49,7 @@ class ObjectLockHandler(ObjectHandlerBase):
         require_success(response, content)
         return Response(headers=extract_object_headers(response))
 
-    async def _prepare_seaweedfs(self, stored_object: StoredObject) -> None:
+    async def _prepare_for_seaweedfs_lock(self, stored_object: StoredObject) -> None:
         """Save an object's headers in a separate record, because SeaweedFS drops the content type when it locks.
 
         The content type is authenticated with the object's data key, so the object would be unreadable without it.
@@ -66,10 +66,10 @@ class ObjectLockHandler(ObjectHandlerBase):
                 "Copy it to the same object key, and lock the copy.",
             )
         if stored_object.state.description is None and await self._amendments.is_enabled():
-            await self._changes.amend(name, lambda: self._reader.find(name, {}), _save_description)
+            await self._changes.update_metadata(name, lambda: self._reader.find(name, {}), _snapshot_metadata_headers)
 
 
-async def _save_description(stored_object: StoredObject) -> ObjectMetadataAmendment:
+async def _snapshot_metadata_headers(stored_object: StoredObject) -> ObjectMetadataUpdate:
     if stored_object.state.description is not None:
         return stored_object.state
     return replace(stored_object.state, description=stored_object.description, seal=stored_object.envelope.seal)

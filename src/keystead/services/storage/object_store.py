@@ -17,7 +17,7 @@ from keystead.errors import ServiceError
 from keystead.primitives.digest import sha256
 from keystead.primitives.tls import create_client_context
 from keystead.services.storage.running_writes import RunningWrites
-from keystead.services.storage.store_products import StoreProduct, recognize_product
+from keystead.services.storage.store_products import StoreProduct, detect_object_store_product
 
 _READ_TIMEOUT_SECONDS: Final = 30.0
 _MAX_CONCURRENT_SHORT_REQUESTS: Final = 512
@@ -170,7 +170,7 @@ class ObjectStore:
                 raise error.__cause__ from None
             raise build_store_unavailable_error() from None
         if self.product is StoreProduct.OTHER:
-            self.product = recognize_product(response.headers)
+            self.product = detect_object_store_product(response.headers)
         return response
 
     async def read(

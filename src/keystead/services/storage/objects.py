@@ -13,7 +13,7 @@ from multidict import CIMultiDict
 from keystead.core.objects import layout
 from keystead.core.objects.attributes import PARTS_ATTRIBUTE, parse_requested_attributes, render_attributes
 from keystead.core.objects.data_keys import ENVELOPE_HEADER
-from keystead.core.objects.descriptions import parse_description, select_persistent_headers
+from keystead.core.objects.descriptions import parse_object_metadata_headers, select_persistent_headers
 from keystead.core.objects.headers import BYPASS_GOVERNANCE_HEADER
 from keystead.errors import FormatError, SealError, ServiceError
 from keystead.primitives.secret import Secret
@@ -33,7 +33,7 @@ from keystead.services.storage.responses import (
 from keystead.services.storage.stored_objects import StoredObject, retry_on_conflict
 from keystead.services.storage.transfers import TransferProgress
 from keystead.services.storage.versions import translate_missing_error
-from keystead.services.storage.writes import WRITE_CONDITIONS, write_object
+from keystead.services.storage.writes import CONDITIONAL_WRITE_HEADERS, write_object
 
 T = TypeVar("T")
 MAX_UPLOAD_BYTES: Final = 5 * 1024**3
@@ -54,12 +54,12 @@ class ObjectHandler(ObjectHandlerBase):
         body = RequestBody(http, received.parsed.headers, partial(self._key_provider.verify_chunks, received))
         if body.size > MAX_UPLOAD_BYTES:
             raise ServiceError("EntityTooLarge", "Your proposed upload exceeds the maximum allowed size")
-        described = parse_description(received.parsed.headers)
+        described = parse_object_metadata_headers(received.parsed.headers)
         data_key = await self._key_provider.generate_data_key(received, has_parts=False)
         size = layout.compute_object_size(body.size)
-        headers = described | select_headers(received.parsed.headers, WRITE_CONDITIONS)
+        headers = described | select_headers(received.parsed.headers, CONDITIONAL_WRITE_HEADERS)
         headers["content-length"] = str(size)
-        with data_key.secret as key, self._transfers.begin(http) as transfer:
+        with data_key.secret as key, self._transfers.track_transfer(http) as transfer:
             self._store.require_capacity(size)
             envelope = await self._reader.build_envelope(data_key.stored, key, described)
             headers[ENVELOPE_HEADER] = envelope.encode()
@@ -134,7 +134,7 @@ class ObjectHandler(ObjectHandlerBase):
 
     async def get(self, received: ReceivedRequest, http: BaseRequest) -> StreamResponse:
         """Send an object, or a range or part of it."""
-        with self._transfers.begin(http) as transfer:
+        with self._transfers.track_transfer(http) as transfer:
             return await self._read_with_retries(received, lambda: self._get(received, http, transfer))
 
     async def _read_with_retries(self, received: ReceivedRequest, attempt: Callable[[], Awaitable[T]]) -> T:
@@ -155,7 +155,7 @@ class ObjectHandler(ObjectHandlerBase):
         async with stored_object.response:
             (key,) = await self._key_provider.decrypt_data_keys(received, stored_object.data_keys)
             with key:
-                stored_object.verify_description(key)
+                stored_object.verify_metadata_headers(key)
                 response = StreamResponse(headers=_build_response_headers(stored_object, received))
                 start, end = await self._select_range(
                     received, stored_object, response, lambda: self._read_parts(stored_object, key)

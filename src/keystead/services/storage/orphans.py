@@ -16,14 +16,14 @@ from contextlib import aclosing
 from http import HTTPStatus
 from typing import Final
 
-from keystead.core.objects.amendments import build_amendment_path, build_amendment_path_prefix
+from keystead.core.objects.amendments import build_metadata_update_path, build_metadata_update_path_prefix
 from keystead.core.objects.data_keys import ENVELOPE_HEADER
 from keystead.core.objects.documents import get_local_name
 from keystead.core.objects.key_encoding import decode_object_key, encode_object_key
 from keystead.core.objects.requests import ObjectName
 from keystead.errors import FormatError, ServiceError
 from keystead.services.storage.object_store import ObjectStore, StoreError
-from keystead.services.storage.stored_listings import OBJECT_LISTING, VERSION_LISTING, ListingKind, StoredListing
+from keystead.services.storage.stored_listings import OBJECT_LISTING, VERSION_LISTING, ListingKind, ObjectStoreListing
 from keystead.services.storage.stored_objects import build_object_path, build_version_query
 
 _ORPHAN_CHECK_LISTING_KINDS: Final = (VERSION_LISTING, OBJECT_LISTING, VERSION_LISTING)
@@ -41,7 +41,9 @@ class _Inconclusive(Exception):
     """The object store's responses do not prove anything."""
 
 
-async def find_orphans(store: ObjectStore, scope: ObjectName, amendments: Collection[str]) -> set[str]:
+async def find_orphaned_metadata_updates(
+    store: ObjectStore, scope: ObjectName, amendments: Collection[str]
+) -> set[str]:
     """Return the paths of those metadata update records whose objects have certainly been deleted or overwritten.
 
     ``scope`` names the object key that all the records belong to. If its key is empty, it names their bucket.
@@ -50,13 +52,13 @@ async def find_orphans(store: ObjectStore, scope: ObjectName, amendments: Collec
     try:
         for kind in _ORPHAN_CHECK_LISTING_KINDS:
             if candidates:
-                candidates -= await _find_amendments_in_use(store, scope, kind, candidates)
+                candidates -= await _find_metadata_updates_in_use(store, scope, kind, candidates)
     except (_Inconclusive, ServiceError, FormatError):
         return set()
     return candidates
 
 
-async def _find_amendments_in_use(
+async def _find_metadata_updates_in_use(
     store: ObjectStore, scope: ObjectName, kind: ListingKind, amendments: set[str]
 ) -> set[str]:
     """Return the metadata update records that belong, or might belong, to an object in one listing of the bucket."""
@@ -68,22 +70,22 @@ async def _find_amendments_in_use(
     try:
         async with aclosing(_list_objects(store, scope, kind)) as objects:
             async for listed in objects:
-                undecided = by_key_prefix.get(build_amendment_path_prefix(listed), set()) - owned
+                undecided = by_key_prefix.get(build_metadata_update_path_prefix(listed), set()) - owned
                 if undecided:
                     inspected += 1
                     if scope.key and inspected > _MAX_VERSIONS_PER_REQUEST:
                         raise _Inconclusive
-                    owned |= await _select_amendments_of_object(store, listed, undecided)
+                    owned |= await _select_metadata_updates_of_object(store, listed, undecided)
                 if len(owned) == len(amendments):
                     break
     except StoreError as error:
         if error.status == HTTPStatus.NOT_IMPLEMENTED and kind is VERSION_LISTING:  # a store without versions
-            return await _find_amendments_in_use(store, scope, OBJECT_LISTING, amendments)
+            return await _find_metadata_updates_in_use(store, scope, OBJECT_LISTING, amendments)
         raise
     return owned
 
 
-async def _select_amendments_of_object(store: ObjectStore, listed: ObjectName, amendments: set[str]) -> set[str]:
+async def _select_metadata_updates_of_object(store: ObjectStore, listed: ObjectName, amendments: set[str]) -> set[str]:
     """Return the metadata update record that belongs to a listed object, from among the candidates.
 
     If the object's encryption header cannot be read, any of them might belong to it, so all are returned.
@@ -93,12 +95,12 @@ async def _select_amendments_of_object(store: ObjectStore, listed: ObjectName, a
     metadata = response.headers.get(ENVELOPE_HEADER)
     if response.status != HTTPStatus.OK or not metadata:
         return amendments
-    return amendments & {build_amendment_path(listed, metadata)}
+    return amendments & {build_metadata_update_path(listed, metadata)}
 
 
 async def _list_objects(store: ObjectStore, scope: ObjectName, kind: ListingKind) -> AsyncGenerator[ObjectName, None]:
     """Yield the objects or versions of a key or a bucket, without delete markers."""
-    listing, prefix = StoredListing(store, scope.bucket, kind), encode_object_key(scope.key)
+    listing, prefix = ObjectStoreListing(store, scope.bucket, kind), encode_object_key(scope.key)
     name = version = ""
     while listing.has_more:
         async for name, entry in listing.read_page(prefix, name, version):  # noqa: B020 - the next page follows this name

@@ -5,7 +5,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from typing import Final, TypeAlias
 
 from keystead.core.objects.requests import SYSTEM_BUCKET
-from keystead.core.protocols.authentication import MAX_RESEALED_RECORDS, ResealRecordsResponse
+from keystead.core.protocols.authentication import MAX_BUCKET_RECORDS_PER_RESEAL_REQUEST, ResealBucketRecordsResponse
 from keystead.errors import PeerUnavailable, ServiceError
 from keystead.services.storage.bucket_records import BUCKET_RECORDS_PREFIX, BucketRecordStore
 from keystead.services.storage.object_store import ObjectStore
@@ -13,11 +13,11 @@ from keystead.services.storage.stored_listings import list_pages
 
 POLL_INTERVAL_SECONDS: Final = 60.0
 """How often to check for a new sealing key."""
-RenewRecords: TypeAlias = Callable[[int, Sequence[tuple[str, bytes]]], Awaitable[ResealRecordsResponse]]
+RenewRecords: TypeAlias = Callable[[int, Sequence[tuple[str, bytes]]], Awaitable[ResealBucketRecordsResponse]]
 """Calls the authentication service to reseal records; raises PeerUnavailable."""
 
 
-class BucketRecordResealer:
+class BucketRecordReencryptor:
     """Has the records of buckets' owners and policies re-encrypted under the newest key. Owned by one event loop."""
 
     def __init__(self, store: ObjectStore, records: BucketRecordStore, renew: RenewRecords) -> None:
@@ -44,11 +44,11 @@ class BucketRecordResealer:
         Once a later poll finds no record under an older key, it reports that to the authentication service.
         """
         newest = (await self._renew(self._generation, ())).generation
-        if newest > self._generation and (newest == 1 or await self._renew_all()):
+        if newest > self._generation and (newest == 1 or await self._reencrypt_all()):
             self._generation = newest
             await self._renew(newest, ())
 
-    async def _renew_all(self) -> bool:
+    async def _reencrypt_all(self) -> bool:
         """Re-encrypt all bucket records under the newest key; return True if none of them needed it.
 
         Only such a pass without changes shows that no record was concurrently stored under an older key.
@@ -60,11 +60,11 @@ class BucketRecordResealer:
                 entry.findtext("{*}Key", "").removeprefix(BUCKET_RECORDS_PREFIX)
                 for entry in page.iterfind("{*}Contents")
             ]
-            for start in range(0, len(names), MAX_RESEALED_RECORDS):
-                are_renewed &= await self._renew_batch(names[start : start + MAX_RESEALED_RECORDS])
+            for start in range(0, len(names), MAX_BUCKET_RECORDS_PER_RESEAL_REQUEST):
+                are_renewed &= await self._reencrypt_batch(names[start : start + MAX_BUCKET_RECORDS_PER_RESEAL_REQUEST])
         return are_renewed
 
-    async def _renew_batch(self, names: Sequence[str]) -> bool:
+    async def _reencrypt_batch(self, names: Sequence[str]) -> bool:
         current_records = {name: await self._records.read_fresh(name) for name in names}
         response = await self._renew(
             self._generation, [(name, sealed) for name, (sealed, _) in current_records.items()]

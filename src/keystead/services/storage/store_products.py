@@ -18,7 +18,7 @@ class StoreProduct(Enum):
     """Expected to behave like Amazon S3."""
 
 
-def recognize_product(headers: Mapping[str, str]) -> StoreProduct:
+def detect_object_store_product(headers: Mapping[str, str]) -> StoreProduct:
     """Return the product that sent a response with these headers."""
     if headers.get("Server", "").startswith("SeaweedFS"):
         return StoreProduct.SEAWEEDFS

@@ -9,7 +9,7 @@ from xml.etree.ElementTree import Element
 import msgspec
 
 from keystead.core.objects.documents import get_local_name, parse_document
-from keystead.services.storage.name_resolution import NameResolver
+from keystead.services.storage.name_resolution import ListedNameResolver
 from keystead.services.storage.object_store import (
     ObjectStore,
     build_store_unavailable_error,
@@ -75,14 +75,14 @@ UPLOAD_LISTING: Final = ListingKind(
 )
 
 
-class StoredListing:
+class ObjectStoreListing:
     """One paginated listing of a bucket in the object store. Names are in their encoded form."""
 
     def __init__(self, store: ObjectStore, bucket: str, kind: ListingKind) -> None:
         self._store = store
         self._bucket = bucket
         self._kind = kind
-        self.name_resolver = NameResolver()
+        self.name_resolver = ListedNameResolver()
         self.has_more = True
         """Whether entries follow the page that was read last."""
 

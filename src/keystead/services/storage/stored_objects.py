@@ -9,7 +9,7 @@ import aiohttp
 import msgspec
 
 from keystead.core.objects import layout
-from keystead.core.objects.amendments import ObjectMetadataAmendment
+from keystead.core.objects.amendments import ObjectMetadataUpdate
 from keystead.core.objects.data_keys import (
     DATA_KEY_TAG,
     ENVELOPE_HEADER,
@@ -19,7 +19,7 @@ from keystead.core.objects.data_keys import (
     decode_envelope,
     parse_tagging_document,
 )
-from keystead.core.objects.descriptions import list_empty_metadata, select_persistent_headers
+from keystead.core.objects.descriptions import list_empty_metadata_headers, select_persistent_headers
 from keystead.core.objects.headers import COPY_SOURCE_HEADER
 from keystead.core.objects.key_encoding import encode_object_key
 from keystead.core.objects.requests import ObjectName
@@ -27,7 +27,7 @@ from keystead.core.ports import Randomness
 from keystead.errors import FormatError, SealError, ServiceError
 from keystead.primitives.secret import Secret
 from keystead.services.storage import streams
-from keystead.services.storage.amendments import AmendmentStore, DamagedAmendment
+from keystead.services.storage.amendments import DamagedAmendment, MetadataUpdateStore
 from keystead.services.storage.data_key_provider import DataKeyProvider, ReceivedRequest
 from keystead.services.storage.object_store import (
     ObjectStore,
@@ -37,7 +37,7 @@ from keystead.services.storage.object_store import (
     read_body,
     require_success,
 )
-from keystead.services.storage.remnants import is_remnant
+from keystead.services.storage.remnants import is_ceph_deletion_leftover
 from keystead.services.storage.responses import build_damaged_object_error, extract_object_headers
 from keystead.services.storage.store_products import StoreProduct
 from keystead.services.storage.versions import build_invalid_version_error
@@ -70,7 +70,7 @@ class StoredObject(msgspec.Struct, frozen=True, gc=False):
     size: int
     """Size of the plaintext in bytes."""
     stored_size: int
-    state: ObjectMetadataAmendment
+    state: ObjectMetadataUpdate
     amendment_etag: str
     """Empty if the object has no amendment."""
 
@@ -89,12 +89,12 @@ class StoredObject(msgspec.Struct, frozen=True, gc=False):
         )
         return {name: value.encode(errors="surrogateescape").decode(errors="replace") for name, value in stored.items()}
 
-    def verify_description(self, key: Secret) -> None:
+    def verify_metadata_headers(self, key: Secret) -> None:
         """Raise ServiceError unless the content headers and user metadata match their authentication tag."""
         if self.envelope.seal:
             sealed = self.envelope.seal if self.state.description is None else self.state.seal
             try:
-                streams.verify_description(self.description, sealed, key.view)
+                streams.verify_metadata_headers(self.description, sealed, key.view)
             except SealError:
                 raise (build_damaged_object_error() if self.state.description is None else DamagedAmendment()) from None
 
@@ -115,7 +115,7 @@ async def retry_on_conflict(attempt: Callable[[], Awaitable[T]]) -> T:
 class ObjectReader:
     """Finds and reads the objects in the object store. Owned by one event loop."""
 
-    def __init__(self, store: ObjectStore, amendments: AmendmentStore) -> None:
+    def __init__(self, store: ObjectStore, amendments: MetadataUpdateStore) -> None:
         self._store = store
         self._amendments = amendments
 
@@ -144,7 +144,7 @@ class ObjectReader:
             if response.status != HTTPStatus.OK:
                 require_success(response, await read_body(response))
                 raise build_damaged_object_error()
-            if not is_remnant(self._store, response):
+            if not is_ceph_deletion_leftover(self._store, response):
                 return response
             # Look again, because an older version may be about to take the place of the deleted one.
             response.close()
@@ -162,24 +162,22 @@ class ObjectReader:
             raise FormatError("the stored size is not valid for an encrypted object")
         state, revision = await self._amendments.read(name, text)
         if state is None:
-            state = await self._read_unamended_state(name, response)
+            state = await self._read_original_metadata(name, response)
         data_keys = state.data_keys or (original_key,)
         if original_key.key_arn == data_keys[0].key_arn and original_key not in data_keys:
             data_keys = (*data_keys, original_key)
         return StoredObject(name, response, original, data_keys, size, stored_size, state, revision)
 
-    async def _read_unamended_state(
-        self, name: ObjectName, response: aiohttp.ClientResponse
-    ) -> ObjectMetadataAmendment:
+    async def _read_original_metadata(self, name: ObjectName, response: aiohttp.ClientResponse) -> ObjectMetadataUpdate:
         """Return the tags and data key of an object that has no metadata update record.
 
         These are its original tags, and the re-encrypted data key that version 0.2.0 may have stored in a tag.
         """
         if response.headers.get(_TAG_COUNT_HEADER, "0") == "0":
-            return ObjectMetadataAmendment(tags={})
+            return ObjectMetadataUpdate(tags={})
         tags = await self._read_original_tags(name, response)
         newer = tags.pop(DATA_KEY_TAG, None)
-        return ObjectMetadataAmendment(tags=tags, data_keys=() if newer is None else (decode_data_key(newer),))
+        return ObjectMetadataUpdate(tags=tags, data_keys=() if newer is None else (decode_data_key(newer),))
 
     async def _read_original_tags(self, name: ObjectName, response: aiohttp.ClientResponse) -> dict[str, str]:
         """Return the tags that the object store has for exactly this object; raises Replaced if it is gone."""
@@ -288,7 +286,7 @@ class ClientObjectReader(ObjectReader):
     """Finds objects on behalf of clients, and builds the encryption headers of new ones. Owned by one event loop."""
 
     def __init__(
-        self, store: ObjectStore, key_provider: DataKeyProvider, amendments: AmendmentStore, randomness: Randomness
+        self, store: ObjectStore, key_provider: DataKeyProvider, amendments: MetadataUpdateStore, randomness: Randomness
     ) -> None:
         super().__init__(store, amendments)
         self._key_provider = key_provider
@@ -300,8 +298,8 @@ class ClientObjectReader(ObjectReader):
         """Return the encryption header for a new object: its encrypted data key, and a tag over its metadata."""
         if not await self._amendments.is_enabled():
             return EnvelopeMetadata(data_key)
-        seal = streams.seal_description(described, key.view, self._randomness)
-        return EnvelopeMetadata(data_key, seal, list_empty_metadata(described))
+        seal = streams.authenticate_metadata_headers(described, key.view, self._randomness)
+        return EnvelopeMetadata(data_key, seal, list_empty_metadata_headers(described))
 
     async def find_for_request(
         self, received: ReceivedRequest, name: ObjectName, conditions: Mapping[str, str], method: str = "HEAD"

@@ -6,7 +6,7 @@ from typing import Protocol
 
 import aiohttp
 
-from keystead.core.objects.descriptions import encode_sealed_description
+from keystead.core.objects.descriptions import encode_authenticated_headers
 from keystead.core.objects.layout import (
     FIRST_SEGMENT_PLAINTEXT_BYTES,
     SEGMENT_BYTES,
@@ -109,13 +109,13 @@ def open_manifest(sealed: bytes, key: Buffer) -> bytes:
     )
 
 
-def seal_description(headers: Mapping[str, str], key: Buffer, randomness: Randomness) -> bytes:
+def authenticate_metadata_headers(headers: Mapping[str, str], key: Buffer, randomness: Randomness) -> bytes:
     """Return the authentication tag, with its nonce, over an object's content headers and user metadata."""
     nonce = randomness.token(NONCE_BYTES)
-    return nonce + seal(key, Label.OBJECT_DESCRIPTION, nonce, b"", encode_sealed_description(headers))
+    return nonce + seal(key, Label.OBJECT_DESCRIPTION, nonce, b"", encode_authenticated_headers(headers))
 
 
-def verify_description(headers: Mapping[str, str], sealed: bytes, key: Buffer) -> None:
+def verify_metadata_headers(headers: Mapping[str, str], sealed: bytes, key: Buffer) -> None:
     """Raise SealError unless these content headers and user metadata match the authentication tag ``sealed``."""
     nonce, content = sealed[:NONCE_BYTES], sealed[NONCE_BYTES:]
-    unseal(key, Label.OBJECT_DESCRIPTION, nonce, content, encode_sealed_description(headers))
+    unseal(key, Label.OBJECT_DESCRIPTION, nonce, content, encode_authenticated_headers(headers))

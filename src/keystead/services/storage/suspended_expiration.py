@@ -11,13 +11,13 @@ from keystead.services.storage.store_products import StoreProduct
 from keystead.services.storage.versions import read_versioning
 
 
-async def check_new_rules(store: ObjectStore, bucket: str, rules: bytes) -> None:
+async def check_new_lifecycle_rules(store: ObjectStore, bucket: str, rules: bytes) -> None:
     """Raise ServiceError NotImplemented if the store could not apply these lifecycle rules to the bucket."""
     if store.product is StoreProduct.CEPH and await read_versioning(store, bucket) == "Suspended":
         _reject_expiration(rules)
 
 
-async def check_suspension(store: ObjectStore, bucket: str) -> None:
+async def check_versioning_suspension(store: ObjectStore, bucket: str) -> None:
     """Raise ServiceError NotImplemented if the store could not apply the bucket's rules with versioning suspended."""
     if store.product is StoreProduct.CEPH:
         _reject_expiration(await read_lifecycle_rules(store, bucket))

@@ -11,13 +11,13 @@ from datetime import datetime
 from http import HTTPStatus
 from typing import Final
 
-from keystead.core.objects.amendments import AMENDMENTS_PREFIX
+from keystead.core.objects.amendments import METADATA_UPDATES_PREFIX
 from keystead.core.objects.requests import SYSTEM_BUCKET, ObjectName
 from keystead.core.ports import Clock
 from keystead.errors import ServiceError
 from keystead.services.storage.bucket_records import BUCKET_RECORDS_PREFIX
 from keystead.services.storage.object_store import ObjectStore, StoreError, quote_name
-from keystead.services.storage.orphans import find_orphans
+from keystead.services.storage.orphans import find_orphaned_metadata_updates
 from keystead.services.storage.stored_listings import list_pages
 from keystead.services.storage.upload_records import UPLOADS_PREFIX, list_upload_digests
 
@@ -42,7 +42,7 @@ class OrphanRecordSweeper:
         """Sweep until cancelled."""
         await asyncio.sleep(FIRST_SWEEP_DELAY_SECONDS)
         while True:
-            for sweep in (self.sweep_amendments, self.sweep_uploads):
+            for sweep in (self.sweep_metadata_updates, self.sweep_uploads):
                 try:
                     await sweep()
                 except ServiceError as error:
@@ -50,14 +50,18 @@ class OrphanRecordSweeper:
                         report(str(error))
             await asyncio.sleep(SWEEP_INTERVAL_SECONDS)
 
-    async def sweep_amendments(self) -> None:
+    async def sweep_metadata_updates(self) -> None:
         """Delete the metadata update records whose objects certainly no longer exist; raises ServiceError."""
         by_bucket: defaultdict[str, list[str]] = defaultdict(list)
-        for key in await self._list_old_records(AMENDMENTS_PREFIX):
+        for key in await self._list_old_records(METADATA_UPDATES_PREFIX):
             by_bucket[key.split("/")[1]].append(f"{SYSTEM_BUCKET}/{key}")
         for bucket, amendments in by_bucket.items():
             is_gone = await self._is_bucket_gone(bucket)
-            for name in amendments if is_gone else await find_orphans(self._store, ObjectName(bucket, ""), amendments):
+            for name in (
+                amendments
+                if is_gone
+                else await find_orphaned_metadata_updates(self._store, ObjectName(bucket, ""), amendments)
+            ):
                 await self._store.read("DELETE", name)
 
     async def sweep_uploads(self) -> None:

@@ -57,7 +57,7 @@ class TransferLimiter:
         self._running: set[TransferProgress] = set()
 
     @contextmanager
-    def begin(self, http: BaseRequest) -> Iterator[TransferProgress]:
+    def track_transfer(self, http: BaseRequest) -> Iterator[TransferProgress]:
         """Track a transfer for the duration of the context; raises ServiceError SlowDown at the limit."""
         now = self._clock.monotonic()
         if len(self._running) >= self._max_transfers:

@@ -7,7 +7,7 @@ from keystead.core.objects.requests import SYSTEM_BUCKET
 from keystead.primitives.digest import sha256
 from keystead.services.storage.object_store import ObjectStore, build_store_unavailable_error, quote_name
 from keystead.services.storage.part_records import gather_in_batches
-from keystead.services.storage.stored_listings import UPLOAD_LISTING, StoredListing, list_pages
+from keystead.services.storage.stored_listings import UPLOAD_LISTING, ObjectStoreListing, list_pages
 
 UPLOADS_PREFIX: Final = "uploads/"
 """The prefix of upload records in the service's own bucket.
@@ -27,12 +27,12 @@ def hash_upload(stored_path: str, upload_id: str) -> str:
 
 async def list_upload_digests(store: ObjectStore, bucket: str) -> set[str]:
     """Return the digests of all unfinished uploads in a bucket; raises ServiceError."""
-    listing = StoredListing(store, bucket, UPLOAD_LISTING)
+    listing = ObjectStoreListing(store, bucket, UPLOAD_LISTING)
     digests = {
         hash_upload(f"{bucket}/{name}", entry.findtext("{*}UploadId", ""))
         async for name, entry in listing.list_uploads("")
     }
-    if listing.name_resolver.is_budget_low:  # some names with control characters may not have been resolved
+    if listing.name_resolver.is_near_query_limit:  # some names with control characters may not have been resolved
         raise build_store_unavailable_error()
     return digests
 

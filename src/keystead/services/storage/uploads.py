@@ -19,7 +19,7 @@ from aiohttp.web import BaseRequest, Response
 
 from keystead.core.objects import layout
 from keystead.core.objects.data_keys import ENVELOPE_HEADER, EnvelopeMetadata, decode_envelope
-from keystead.core.objects.descriptions import parse_description
+from keystead.core.objects.descriptions import parse_object_metadata_headers
 from keystead.core.objects.documents import encode_document, get_local_name, parse_document
 from keystead.core.objects.headers import OBJECT_SIZE_HEADER
 from keystead.core.objects.ranges import parse_copy_range
@@ -48,8 +48,8 @@ from keystead.services.storage.transfers import TransferLimiter
 from keystead.services.storage.upload_records import UPLOADS_PREFIX, delete_upload_records, hash_upload
 from keystead.services.storage.writes import (
     begin_exclusive_commit,
-    check_completion,
     check_new_upload,
+    check_upload_completion_conditions,
     needs_exclusive_commit,
     require_successful_write,
     track_write,
@@ -96,7 +96,7 @@ class MultipartUploadHandler:
     async def create(self, received: ReceivedRequest, _http: BaseRequest) -> Response:
         """Begin an upload."""
         target = received.parsed.target
-        described = parse_description(received.parsed.headers)
+        described = parse_object_metadata_headers(received.parsed.headers)
         data_key = await self._key_provider.generate_data_key(received, has_parts=True)
         with data_key.secret as key:
             envelope = await self._reader.build_envelope(data_key.stored, key, described)
@@ -119,7 +119,7 @@ class MultipartUploadHandler:
             raise ServiceError("EntityTooLarge", "Your proposed upload exceeds the maximum allowed size")
         envelope = await self._read_envelope(received.parsed.target, _require_upload_id(received))
         (key,) = await self._key_provider.decrypt_data_keys(received, (envelope.data_key,))
-        with key, self._transfers.begin(http) as transfer:
+        with key, self._transfers.track_transfer(http) as transfer:
             part = layout.Part(number, body.size)
             etag, _ = await self._store_part(
                 received, envelope, part, key, transfer.track_stream(body), body.get_checksums
@@ -228,7 +228,7 @@ class MultipartUploadHandler:
     ) -> tuple[str, Mapping[str, str]]:
         """Complete the upload in the object store; return the object's ETag and the response headers."""
         target, upload = received.parsed.target, _require_upload_id(received)
-        check_completion(self._store, received.parsed.headers)
+        check_upload_completion_conditions(self._store, received.parsed.headers)
         sizes = await self._list_part_sizes(target, upload)
         short_part, _ = await self._store.get(_build_part_record_path(target, upload, listed[-1]))
         if short_part:

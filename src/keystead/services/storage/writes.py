@@ -12,13 +12,13 @@ from keystead.core.objects.requests import ObjectName
 from keystead.errors import ServiceError
 from keystead.services.storage.null_versions import can_evaluate_conditions, require_new_version_visible
 from keystead.services.storage.object_store import ObjectStore
-from keystead.services.storage.remnants import require_content_kept
+from keystead.services.storage.remnants import require_write_not_lost
 from keystead.services.storage.running_writes import RunningWrite
 from keystead.services.storage.store_products import StoreProduct
 from keystead.services.storage.stored_objects import build_object_path
 from keystead.services.storage.versions import VERSION_HEADER, read_versioning
 
-WRITE_CONDITIONS: Final = ("if-match", "if-none-match")
+CONDITIONAL_WRITE_HEADERS: Final = ("if-match", "if-none-match")
 
 
 async def write_object(
@@ -36,7 +36,7 @@ async def write_object(
         )
     async with track_write(store, [name], is_conditional_upload=_has_condition(headers)) as write:
         if needs_exclusive_commit(store, is_conditional=write.is_conditional_upload):
-            content = _commit_before_last_piece(store, name, write, content)
+            content = _hold_last_chunk_until_commit(store, name, write, content)
         response, body = await store.read("PUT", build_object_path(name), "", headers, content)
         await require_successful_write(store, name, headers, response, body)
     return response
@@ -61,10 +61,10 @@ async def begin_exclusive_commit(store: ObjectStore, name: ObjectName, write: Ru
     Raises ServiceError if an overlapping request could make the object store evaluate the write's condition wrongly.
     """
     await store.running_writes.begin_commit(write)
-    await check_no_overlap(store, name, write)
+    await check_no_concurrent_write(store, name, write)
 
 
-async def check_no_overlap(store: ObjectStore, name: ObjectName, write: RunningWrite) -> None:
+async def check_no_concurrent_write(store: ObjectStore, name: ObjectName, write: RunningWrite) -> None:
     """Raise ServiceError ConditionalRequestConflict if SeaweedFS could evaluate a request's condition wrongly."""
     if (
         store.product is StoreProduct.SEAWEEDFS
@@ -77,7 +77,7 @@ async def check_no_overlap(store: ObjectStore, name: ObjectName, write: RunningW
         )
 
 
-async def _commit_before_last_piece(
+async def _hold_last_chunk_until_commit(
     store: ObjectStore, name: ObjectName, write: RunningWrite, content: AsyncIterable[bytes]
 ) -> AsyncIterator[bytes]:
     """Yield a write's content, holding back the last chunk until the write may be committed."""
@@ -98,7 +98,7 @@ async def require_successful_write(
     await store.require_written(build_object_path(name), headers, response, body)
     version_id = response.headers.get(VERSION_HEADER, "")
     await require_new_version_visible(store, name, version_id)
-    await require_content_kept(store, build_object_path(name), version_id)
+    await require_write_not_lost(store, build_object_path(name), version_id)
 
 
 async def supports_conditional_put(store: ObjectStore, name: ObjectName) -> bool:
@@ -119,7 +119,7 @@ def check_new_upload(store: ObjectStore, headers: Mapping[str, str]) -> None:
         )
 
 
-def check_completion(store: ObjectStore, headers: Mapping[str, str]) -> None:
+def check_upload_completion_conditions(store: ObjectStore, headers: Mapping[str, str]) -> None:
     """Raise ServiceError NotImplemented if the store would ignore a condition of CompleteMultipartUpload."""
     if store.product is StoreProduct.CEPH and _has_condition(headers):
         raise _build_unsupported_error(
@@ -137,7 +137,7 @@ def _check_metadata(store: ObjectStore, headers: Mapping[str, str]) -> None:
 
 
 def _has_condition(headers: Mapping[str, str]) -> bool:
-    return any(name in headers for name in WRITE_CONDITIONS)
+    return any(name in headers for name in CONDITIONAL_WRITE_HEADERS)
 
 
 def _build_unsupported_error(store: ObjectStore, fault: str, remedy: str) -> ServiceError:

@@ -62,10 +62,10 @@ _CONNECT_TIMEOUT_SECONDS: Final = 1.0
 _MAX_LOCAL_RECONNECT_DELAY_SECONDS: Final = 0.1
 """Short, so that a restarted service on this host is found quickly."""
 _MAX_REMOTE_RECONNECT_DELAY_SECONDS: Final = 1.0
-_UNSIGNED_REQUEST: Final = AuthenticationRequest(b"", b"", (), sha256(), "", False)  # noqa: FBT003 - not TLS
+_UNSIGNED_PROBE_REQUEST: Final = AuthenticationRequest(b"", b"", (), sha256(), "", False)  # noqa: FBT003 - not TLS
 
 
-class StoragePermission(NamedTuple):
+class AuthorizedStorageRequest(NamedTuple):
     """An allowed S3 request, with the encrypted session key that modules need to verify who sent it."""
 
     request: AllowVerdict
@@ -135,14 +135,14 @@ class AuthenticationClient:
         """Authenticate a request. Awaiting the result raises the ServiceError for the client, or PeerUnavailable."""
         return self._enqueue(request)
 
-    def authorize(self, request: StorageRequest) -> PendingReply[StoragePermission]:
+    def authorize(self, request: StorageRequest) -> PendingReply[AuthorizedStorageRequest]:
         """Authenticate and authorize an S3 request. Awaiting the result raises the same errors as ``authenticate``."""
         return self._enqueue(request)
 
     async def can_authenticate(self) -> bool:
         """Return whether any authentication service responds and has a session with the modules of every region."""
         try:
-            await self.authenticate(_UNSIGNED_REQUEST)
+            await self.authenticate(_UNSIGNED_PROBE_REQUEST)
         except ServiceError:  # the denial comes with the service's vouchers
             return any(service.can_vouch for service in self._ready.values())
         except PeerUnavailable:
@@ -355,11 +355,11 @@ def _fail_request(pending: _PendingRequest) -> None:
 
 def _convert_verdict(
     verdict: AuthenticatedVerdict | AllowVerdict | DenialVerdict, vouchers: tuple[bytes, ...]
-) -> AuthenticatedRequest | StoragePermission | ServiceError:
+) -> AuthenticatedRequest | AuthorizedStorageRequest | ServiceError:
     if isinstance(verdict, AuthenticatedVerdict):
         return AuthenticatedRequest(verdict.proof, vouchers[verdict.voucher], verdict.account, verdict.region)
     if isinstance(verdict, AllowVerdict):
-        return StoragePermission(verdict, vouchers[verdict.voucher])
+        return AuthorizedStorageRequest(verdict, vouchers[verdict.voucher])
     return ServiceError(verdict.code, verdict.message)
 
 

@@ -12,7 +12,7 @@ from keystead.transport.modules.session_keeper import OperatorIdentity
 
 async def fetch_client_certificates(network: Network, address: str, identity: OperatorIdentity) -> tuple[bytes, ...]:
     """Return the certificates that are valid now, in DER and sorted; raises PeerUnavailable."""
-    connection = AuthenticationConnection(authentication.decode_message_about_certificates)
+    connection = AuthenticationConnection(authentication.decode_message_to_kmip_service)
     try:
         async with asyncio.timeout(RESPONSE_TIMEOUT_SECONDS):
             challenge = await connection.connect(network, address)

@@ -85,7 +85,7 @@ async def fetch_format_levels(
 
 async def fetch_rotation_status(network: Network, address: str) -> coordination.RotationStatus:
     """Return the status of the latest domain key rotation; raises PeerUnavailable, RotationDenied."""
-    return await _request_rotation(network, address, coordination.RotationStatusRequest())
+    return await _send_rotation_request(network, address, coordination.RotationStatusRequest())
 
 
 async def send_rotation_command(
@@ -95,10 +95,10 @@ async def send_rotation_command(
 
     After PeerUnavailable the command may still have been executed; check the status.
     """
-    return await _request_rotation(network, address, command)
+    return await _send_rotation_request(network, address, command)
 
 
-async def _request_rotation(
+async def _send_rotation_request(
     network: Network, address: str, request: coordination.RotationCommandRequest | coordination.RotationStatusRequest
 ) -> coordination.RotationStatus:
     async with _Connection() as connection:

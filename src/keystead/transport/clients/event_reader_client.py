@@ -9,8 +9,8 @@ from typing import TypeVar
 
 from keystead.core.encoding import StrictCodec
 from keystead.core.ports import Network
-from keystead.core.protocols.event_counts import COUNTS_CODEC, TrailCounts
-from keystead.core.protocols.event_lookup import RESPONSE_CODEC, TrailEvents
+from keystead.core.protocols.event_counts import COUNTS_CODEC, AuditTrailCounts
+from keystead.core.protocols.event_lookup import RESPONSE_CODEC, AuditTrailEvents
 from keystead.errors import FormatError, PeerUnavailable, ServiceError
 from keystead.transport.exchange import send_one_request
 
@@ -29,7 +29,7 @@ class EventReaderClient:
         """Replace the addresses of the readers. There is one for each host."""
         self._addresses = addresses
 
-    async def fetch_events(self, permit: bytes) -> list[TrailEvents]:
+    async def fetch_events(self, permit: bytes) -> list[AuditTrailEvents]:
         """Query all event readers for audit events, and return the events from those that respond.
 
         ``permit`` is a security module's signed authorization to read these events. Raises PeerUnavailable if no reader
@@ -37,7 +37,7 @@ class EventReaderClient:
         """
         return await self._query_readers(permit, RESPONSE_CODEC)
 
-    async def fetch_counts(self, permit: bytes) -> list[TrailCounts]:
+    async def fetch_counts(self, permit: bytes) -> list[AuditTrailCounts]:
         """Query all event readers for counts of audit events; otherwise like ``fetch_events``."""
         return await self._query_readers(permit, COUNTS_CODEC)
 

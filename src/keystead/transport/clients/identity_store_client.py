@@ -97,7 +97,7 @@ class IdentityStoreClient:
             key_id=known_key_id,
         )
         if fingerprint is not None:
-            request = authentication.IdentityStoreForkRequest(**asdict(request), fingerprint=fingerprint)
+            request = authentication.DivergedIdentityStoreRequest(**asdict(request), fingerprint=fingerprint)
         signature = self._identity.key.sign_ed25519(
             Label.NEWEST_REGISTER_REQUEST, request.encode_signed_content(self._challenge)
         )

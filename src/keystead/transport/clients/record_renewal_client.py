@@ -11,13 +11,13 @@ from keystead.transport.clients.authentication_connection import RESPONSE_TIMEOU
 from keystead.transport.modules.session_keeper import OperatorIdentity
 
 
-async def renew_records(
+async def reseal_records(
     network: Network, address: str, identity: OperatorIdentity, generation: int, records: Sequence[tuple[str, bytes]]
-) -> authentication.ResealRecordsResponse:
+) -> authentication.ResealBucketRecordsResponse:
     """Have the authentication service re-encrypt the storage service's records; raises PeerUnavailable.
 
-    See ``ResealRecordsRequest``. Each call uses a new connection, because a service of version 0.2 does not know this
-    request and closes the connection.
+    See ``ResealBucketRecordsRequest``. Each call uses a new connection, because a service of version 0.2 does not
+    know this request and closes the connection.
     """
     connection = AuthenticationConnection(authentication.decode_message_to_storage_service)
     try:
@@ -26,7 +26,8 @@ async def renew_records(
             signature = identity.key.sign_ed25519(Label.AUTHENTICATION_CHALLENGE, challenge)
             connection.send(authentication.ChallengeResponse(identity.operator, signature))
             response = await connection.send_request(
-                authentication.ResealRecordsRequest(generation, tuple(records)), authentication.ResealRecordsResponse
+                authentication.ResealBucketRecordsRequest(generation, tuple(records)),
+                authentication.ResealBucketRecordsResponse,
             )
             if len(response.records) != len(records):
                 raise FormatError("the authentication service returned the wrong number of records")

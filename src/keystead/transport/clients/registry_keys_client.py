@@ -18,7 +18,7 @@ from keystead.transport.clients.authentication_connection import (
 )
 
 
-class RegistryKeysClient:
+class KeyStoreRegistryKeysClient:
     """Queries this host's authentication service, on a new connection each time."""
 
     def __init__(
@@ -49,7 +49,7 @@ class RegistryKeysClient:
             async with asyncio.timeout(RESPONSE_TIMEOUT_SECONDS):
                 challenge = await connection.connect(self._network, self._address)
                 request = self._build_request(challenge, recipient.public)
-                response = await connection.send_request(request, authentication.RegistrySealingKeysResponse)
+                response = await connection.send_request(request, authentication.KeyStoreRegistryKeysResponse)
         except TimeoutError:
             raise PeerUnavailable("the authentication service does not answer") from None
         finally:
@@ -61,6 +61,6 @@ class RegistryKeysClient:
         with recipient.open(Label.KEY_STORE_KEYS.value, response.sealed) as opened:
             return SEALING_KEYS_CODEC.decode(opened.view)
 
-    def _build_request(self, challenge: bytes, recipient: bytes) -> authentication.RegistrySealingKeysRequest:
+    def _build_request(self, challenge: bytes, recipient: bytes) -> authentication.KeyStoreRegistryKeysRequest:
         signature = self._key.sign_ed25519(Label.KEY_STORE_KEYS_REQUEST, challenge + recipient)
-        return authentication.RegistrySealingKeysRequest(self._key.public.ed25519, recipient, signature)
+        return authentication.KeyStoreRegistryKeysRequest(self._key.public.ed25519, recipient, signature)

@@ -24,7 +24,7 @@ from keystead.transport.shared_memory.load_balancer import LoadBalancer
 
 _CONTINUE_RESPONSE: Final = b"HTTP/1.1 100 Continue\r\n\r\n"
 
-_OPEN_TO_EVICTED_CONNECTIONS_RATIO: Final = 64
+_EVICT_ONE_IN_N_CONNECTIONS: Final = 64
 """When file descriptors run short, one in this many connections is closed.
 
 Several are closed at once because finding the idlest requires a scan of all connections.
@@ -71,7 +71,7 @@ class SharedServerState:
 
     def close_idle_connections(self) -> bool:
         """Close the idle connections that would time out first; return False if there is none."""
-        number = 1 + len(self.connections) // _OPEN_TO_EVICTED_CONNECTIONS_RATIO
+        number = 1 + len(self.connections) // _EVICT_ONE_IN_N_CONNECTIONS
         first = nsmallest(number, self.connections, key=lambda connection: connection.idle_until)
         idle = [connection for connection in first if connection.idle_until < inf]
         for connection in idle:
@@ -127,7 +127,7 @@ class Connection(asyncio.Protocol, Responder):
         """Register the new connection, and start the timeout for its first byte."""
         self._transport = cast(asyncio.Transport, transport)  # uvloop's transport has another type
         peer = transport.get_extra_info("peername")
-        source = _unmap_address(peer[0]) if isinstance(peer, tuple) else ""
+        source = _strip_ipv4_mapped_prefix(peer[0]) if isinstance(peer, tuple) else ""
         secure = transport.get_extra_info("sslcontext") is not None
         self._reader = parsing.RequestReader(self._limits, self._shared.buffered, source, secure=secure)
         self._shared.connections.add(self)
@@ -339,7 +339,7 @@ class HttpServer:
 
     def collect_samples(self) -> Iterator[metrics.Sample]:
         """Return the metric samples about connections."""
-        yield metrics.CONNECTIONS.sample(len(self._shared.connections))
+        yield metrics.HTTP_CONNECTIONS_METRIC.sample(len(self._shared.connections))
         for reason, count in self._shared.rejections.items():
             yield metrics.HTTP_REJECTIONS.sample(count, reason.name.lower())
 
@@ -372,6 +372,6 @@ class HttpServer:
                 connection.abort()
 
 
-def _unmap_address(address: str) -> str:
+def _strip_ipv4_mapped_prefix(address: str) -> str:
     """Return an IPv4 client's address in its usual form. An IPv6 socket reports it as ``::ffff:192.0.2.1``."""
     return address.removeprefix("::ffff:") if "." in address else address

@@ -57,7 +57,7 @@ class ConnectedModules(ModuleClientListener):
 
     def set_addresses(self, addresses: Sequence[str], remote: Sequence[str] = ()) -> None:
         """Replace the module addresses; ``remote`` are on other hosts. Requests in flight still complete."""
-        self._modules.use((*addresses, *remote))
+        self._modules.set_addresses((*addresses, *remote))
 
     def on_session_rejected(self, session: Session) -> None:
         """Negotiate a new session, unless the rejected one is recent and another module still accepts it."""
@@ -68,7 +68,7 @@ class ConnectedModules(ModuleClientListener):
             module.renew_connection()
 
 
-class DomainSession(ConnectedModules):
+class SessionOnlyModuleConnections(ConnectedModules):
     """A session with the modules for a service that sends them no KMS requests, such as the authentication service."""
 
     def on_connected(self) -> None:
@@ -94,7 +94,7 @@ class ModuleClients:
         self._create_client = create_client
         self._tasks: asyncio.TaskGroup | None = None
         self._running: dict[ModuleClient, asyncio.Task[None]] = {}
-        self.use(addresses)
+        self.set_addresses(addresses)
 
     def __iter__(self) -> Iterator[ModuleClient]:
         """Iterate over a snapshot of the clients, connected ones first, so that callers do not wait for a dead host."""
@@ -112,7 +112,7 @@ class ModuleClients:
             self._tasks = None
             self._running.clear()
 
-    def use(self, addresses: Sequence[str]) -> None:
+    def set_addresses(self, addresses: Sequence[str]) -> None:
         """Replace the module addresses. Requests in flight to removed modules still complete."""
         previous = {client.address: client for client in self.current}
         wanted = dict.fromkeys(addresses)

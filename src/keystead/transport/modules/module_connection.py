@@ -60,19 +60,19 @@ class ModuleConnection(ChannelHandler):
     def is_live(self) -> bool:
         """Whether the connection is open and the module has greeted, so that administrative requests can be sent."""
         return self._channel is not None and self._protocol.state not in {
-            operator_connection.OperatorState.CONNECTING,
-            operator_connection.OperatorState.CLOSED,
+            operator_connection.OperatorConnectionState.CONNECTING,
+            operator_connection.OperatorConnectionState.CLOSED,
         }
 
     @property
     def is_attached(self) -> bool:
         """Whether the module has accepted the session on this connection."""
-        return self._protocol.state is operator_connection.OperatorState.ATTACHED
+        return self._protocol.state is operator_connection.OperatorConnectionState.ATTACHED
 
     @property
     def accepts_frames(self) -> bool:
         """Whether a frame may be sent now."""
-        return not self._draining and self._protocol.state is operator_connection.OperatorState.ATTACHED
+        return not self._draining and self._protocol.state is operator_connection.OperatorConnectionState.ATTACHED
 
     @property
     def is_idle(self) -> bool:
@@ -106,7 +106,7 @@ class ModuleConnection(ChannelHandler):
     def close(self, reason: Refusal | PeerUnavailable | None = None) -> None:
         """Close now. The owner can retry the frames in flight."""
         channel, self._channel = self._channel, None
-        if self._protocol.state is operator_connection.OperatorState.CLOSED:
+        if self._protocol.state is operator_connection.OperatorConnectionState.CLOSED:
             return
         self._protocol.close()
         if reason is not None:
@@ -121,7 +121,7 @@ class ModuleConnection(ChannelHandler):
 
     def on_channel_open(self, channel: Channel) -> None:
         """Store the channel."""
-        if self._protocol.state is operator_connection.OperatorState.CLOSED:
+        if self._protocol.state is operator_connection.OperatorConnectionState.CLOSED:
             channel.close()
         else:
             self._channel = channel

@@ -33,8 +33,8 @@ from keystead.core.protocols.module_session.work import (
     ResponseFrame,
     WorkItem,
     WorkItemResult,
-    decode_outcomes,
-    encode_work,
+    decode_response_frame,
+    encode_request_frame,
     pack_requests_into_frame,
 )
 from keystead.errors import FormatError, KeysteadError, PeerUnavailable, Refusal, ServiceError
@@ -47,7 +47,7 @@ from keystead.transport.modules.session_keeper import DomainView, OperatorIdenti
 from keystead.transport.replies import PendingReply
 
 
-class PendingItem(msgspec.Struct):
+class PendingWorkItem(msgspec.Struct):
     """A queued or sent request that no module has answered yet."""
 
     item: WorkItem
@@ -61,18 +61,18 @@ class PendingItem(msgspec.Struct):
     attempts: int = 0
 
 
-def encode_frame(batch: Sequence[PendingItem], max_bytes: int) -> tuple[bytes, int]:
+def encode_frame(batch: Sequence[PendingWorkItem], max_bytes: int) -> tuple[bytes, int]:
     """Encode the first items of the batch, and return the frame's content and the number of items in it.
 
     The frame has as many items as fit into about ``max_bytes``, and at least one.
     """
     work = pack_requests_into_frame([(pending.item, pending.voucher) for pending in batch], max_bytes)
-    return encode_work(work), len(work.items)
+    return encode_request_frame(work), len(work.items)
 
 
-def decode_batch_outcomes(batch: Sequence[PendingItem], content: Buffer) -> ResponseFrame:
+def decode_batch_outcomes(batch: Sequence[PendingWorkItem], content: Buffer) -> ResponseFrame:
     """Decode the outcomes in a response frame; raises FormatError unless each matches its item."""
-    decoded = decode_outcomes(content)
+    decoded = decode_response_frame(content)
     if len(decoded.outcomes) != len(batch):
         raise FormatError(f"the module returned {len(decoded.outcomes)} outcomes for {len(batch)} items")
     for pending, outcome in zip(batch, decoded.outcomes, strict=True):
@@ -81,32 +81,32 @@ def decode_batch_outcomes(batch: Sequence[PendingItem], content: Buffer) -> Resp
     return decoded
 
 
-ITEM_TIMEOUT_SECONDS: Final = 2.0
+WORK_ITEM_TIMEOUT_SECONDS: Final = 2.0
 FRAME_TIMEOUT_SECONDS: Final = 1.0
 """A frame that is unanswered for this long is resent to another module."""
 PIPELINE_THRESHOLD_ITEMS: Final = 16
 """This many waiting items are sent immediately, even as a second frame in flight to the same module."""
-SECOND_MODULE_THRESHOLD_ITEMS: Final = 32
+MIN_QUEUED_ITEMS_FOR_SECOND_MODULE: Final = 32
 """This many waiting items go to a second module while the first is busy.
 
 For fewer items, one larger frame slightly later is cheaper.
 """
 MAX_BATCHING_DELAY_SECONDS: Final = 0.005
 """How long a queue below that threshold waits for the frame in flight before its items go to another module."""
-SLOW_FRAME_SECONDS: Final = 0.1
+SLOW_RESPONSE_THRESHOLD_SECONDS: Final = 0.1
 """After this long in flight, a frame no longer holds up other items, and its module counts as slow."""
 REMOTE_PROBE_INTERVAL_SECONDS: Final = 0.5
-INITIAL_PENALTY_SECONDS: Final = 2.0
-MAX_PENALTY_SECONDS: Final = 64.0
+INITIAL_SLOW_MODULE_PENALTY_SECONDS: Final = 2.0
+MAX_SLOW_MODULE_PENALTY_SECONDS: Final = 64.0
 """A slow module is chosen last for a penalty period. The period doubles if the module is slow again soon after."""
-MAX_ITEM_ATTEMPTS: Final = 3
+MAX_WORK_ITEM_ATTEMPTS: Final = 3
 """Limited so that an item that crashes modules cannot crash all of them."""
 MAX_FRAME_CONTENT_BYTES: Final = 8 * 1024 * 1024
 """Half of a channel's maximum message size."""
 TARGET_FRAME_CONTENT_BYTES: Final = 256 * 1024
 """Beyond this size, further items go into another frame, because a frame blocks its module for all other clients."""
-_SWEEP_INTERVAL_SECONDS: Final = 0.1
-_ITEM_TIMEOUT_SWEEPS: Final = round(ITEM_TIMEOUT_SECONDS / _SWEEP_INTERVAL_SECONDS) + 1
+_TIMEOUT_CHECK_INTERVAL_SECONDS: Final = 0.1
+_TIMEOUT_CHECKS_PER_WORK_ITEM: Final = round(WORK_ITEM_TIMEOUT_SECONDS / _TIMEOUT_CHECK_INTERVAL_SECONDS) + 1
 
 
 class _SlowModulePenalty(msgspec.Struct, eq=False):
@@ -137,7 +137,7 @@ class ModulePool(ConnectedModules):
         ``local_index`` selects the preferred module on this host. If it is None, one is chosen at random.
         """
         super().__init__(network, (*addresses, *remote), identity, view, clock, randomness)
-        self._waiting: deque[PendingItem] = deque()
+        self._waiting: deque[PendingWorkItem] = deque()
         self._busy: dict[ModuleConnection, None] = {}  # a dict, because a set would make simulations differ
         """Connections with a frame in flight. New items are held back and batched until such a frame returns."""
         self._watched: dict[ModuleConnection, None] = {}
@@ -255,7 +255,9 @@ class ModulePool(ConnectedModules):
         if not self._waiting:
             self._waiting_since = asyncio.get_running_loop().time()
         self._waiting.append(
-            PendingItem(item, digest or sha256(item.body), voucher, outcome, self._sweeps + _ITEM_TIMEOUT_SWEEPS)
+            PendingWorkItem(
+                item, digest or sha256(item.body), voucher, outcome, self._sweeps + _TIMEOUT_CHECKS_PER_WORK_ITEM
+            )
         )
         if not len(self._waiting) % PIPELINE_THRESHOLD_ITEMS:
             self._flush()
@@ -267,12 +269,14 @@ class ModulePool(ConnectedModules):
                 MAX_BATCHING_DELAY_SECONDS, self._check_batching_delay
             )
         if self._sweeper is None:
-            self._sweeper = asyncio.get_running_loop().call_later(_SWEEP_INTERVAL_SECONDS, self._sweep)
+            self._sweeper = asyncio.get_running_loop().call_later(
+                _TIMEOUT_CHECK_INTERVAL_SECONDS, self._enforce_timeouts
+            )
         return outcome
 
     def announce(self, heads: Sequence[bytes]) -> None:
         """Send newly stored key metadata to every connected module, so that it arrives before any later request."""
-        content = encode_work(RequestFrame((), tuple([KeyRecord(head, {}, {}) for head in heads]), ()))
+        content = encode_request_frame(RequestFrame((), tuple([KeyRecord(head, {}, {}) for head in heads]), ()))
         self._broadcast_frame([module.connection for module in self._modules.current], content)
 
     async def control(self, request: Request) -> Response:
@@ -311,10 +315,10 @@ class ModulePool(ConnectedModules):
         ]
         connection.in_flight.clear()
         for pending in reversed(unanswered):
-            if pending.attempts < MAX_ITEM_ATTEMPTS:
+            if pending.attempts < MAX_WORK_ITEM_ATTEMPTS:
                 self._waiting.appendleft(pending)
             else:
-                _fail_item(pending, f"no outcome after {MAX_ITEM_ATTEMPTS} attempts; {connection.close_reason}")
+                _fail_item(pending, f"no outcome after {MAX_WORK_ITEM_ATTEMPTS} attempts; {connection.close_reason}")
         self._flush()
 
     def on_connected(self) -> None:
@@ -331,7 +335,7 @@ class ModulePool(ConnectedModules):
     def _choose_connection(self) -> ModuleConnection | None:
         """Return the connection for the next frame; None if the items should wait for the frame in flight."""
         waiting = len(self._waiting)
-        may_use_idle = not self._busy or self._is_frame_late or waiting >= SECOND_MODULE_THRESHOLD_ITEMS
+        may_use_idle = not self._busy or self._is_frame_late or waiting >= MIN_QUEUED_ITEMS_FOR_SECOND_MODULE
         for tier in self._tiers:
             if may_use_idle and (connection := _find_idle_connection(tier)) is not None:
                 return connection
@@ -368,9 +372,9 @@ class ModulePool(ConnectedModules):
             if module.connection is connection and (previous is None or previous.is_over):
                 is_repeated = previous is not None and now < previous.end + previous.seconds
                 seconds = (
-                    min(2 * previous.seconds, MAX_PENALTY_SECONDS)
+                    min(2 * previous.seconds, MAX_SLOW_MODULE_PENALTY_SECONDS)
                     if previous and is_repeated
-                    else INITIAL_PENALTY_SECONDS
+                    else INITIAL_SLOW_MODULE_PENALTY_SECONDS
                 )
                 self._penalties[module] = penalty = _SlowModulePenalty(seconds, now + seconds)
                 loop.call_at(penalty.end, self._end_penalty, penalty)
@@ -382,7 +386,7 @@ class ModulePool(ConnectedModules):
 
     async def _probe_remote_modules(self) -> None:
         """Send empty frames to modules on other hosts until cancelled, so that unresponsive ones time out."""
-        empty_frame = encode_work(RequestFrame((), (), ()))
+        empty_frame = encode_request_frame(RequestFrame((), (), ()))
         while True:
             await asyncio.sleep(REMOTE_PROBE_INTERVAL_SECONDS)
             connections = [module.connection for module in self._modules.current[self._local_count :]]
@@ -398,7 +402,7 @@ class ModulePool(ConnectedModules):
                 self._watched[connection] = None
                 connection.send_frame([], content, loop.time())
                 if self._sweeper is None:
-                    self._sweeper = loop.call_later(_SWEEP_INTERVAL_SECONDS, self._sweep)
+                    self._sweeper = loop.call_later(_TIMEOUT_CHECK_INTERVAL_SECONDS, self._enforce_timeouts)
 
     def _check_batching_delay(self) -> None:
         """Allow waiting items to go to another module once the frame in flight has taken too long."""
@@ -413,15 +417,15 @@ class ModulePool(ConnectedModules):
             self._is_frame_late = True
             self._flush()
 
-    def _take_batch(self) -> list[PendingItem]:
+    def _take_batch(self) -> list[PendingWorkItem]:
         """Dequeue the oldest items until they hold MAX_ITEMS_PER_FRAME requests. An item can hold several requests."""
-        waiting, taken, size = self._waiting, list[PendingItem](), 0
+        waiting, taken, size = self._waiting, list[PendingWorkItem](), 0
         while waiting and size < MAX_ITEMS_PER_FRAME:
             taken.append(waiting.popleft())
             size += taken[-1].item.size
         return taken
 
-    def _send_batch(self, connection: ModuleConnection, batch: list[PendingItem]) -> None:
+    def _send_batch(self, connection: ModuleConnection, batch: list[PendingWorkItem]) -> None:
         content, fitting = encode_frame(batch, TARGET_FRAME_CONTENT_BYTES)
         if fitting < len(batch):
             self._waiting.extendleft(reversed(batch[fitting:]))
@@ -437,7 +441,7 @@ class ModulePool(ConnectedModules):
         self._waiting_since = self._last_sent  # of the items that are left
         connection.send_frame(batch, content, self._last_sent)
 
-    def _sweep(self) -> None:
+    def _enforce_timeouts(self) -> None:
         """Fail overdue requests, and close the connections to unresponsive modules."""
         self._sweeps += 1
         loop = asyncio.get_running_loop()
@@ -448,7 +452,7 @@ class ModulePool(ConnectedModules):
         while self._waiting and self._waiting[0].deadline_sweep <= self._sweeps:
             _fail_item(self._waiting.popleft(), "no module answered in time")
         is_needed = self._waiting or self._busy or self._watched
-        self._sweeper = loop.call_later(_SWEEP_INTERVAL_SECONDS, self._sweep) if is_needed else None
+        self._sweeper = loop.call_later(_TIMEOUT_CHECK_INTERVAL_SECONDS, self._enforce_timeouts) if is_needed else None
 
     def _close_unresponsive(self, now: float) -> None:
         """Close the connections whose oldest frame has timed out.
@@ -458,7 +462,7 @@ class ModulePool(ConnectedModules):
         unresponsive = []
         for connection in self._busy | self._watched:
             waited = now - connection.in_flight[0].sent_at if connection.in_flight else 0.0
-            if waited >= SLOW_FRAME_SECONDS:
+            if waited >= SLOW_RESPONSE_THRESHOLD_SECONDS:
                 self._penalize(connection)
                 self._busy.pop(connection, None)
                 self._watched[connection] = None
@@ -500,7 +504,7 @@ def _find_idle_connection(modules: Sequence[ModuleClient]) -> ModuleConnection |
 def _has_only_recent_empty_frames(connection: ModuleConnection) -> bool:
     now = asyncio.get_running_loop().time()
     in_flight = connection.in_flight
-    return now - in_flight[0].sent_at < SLOW_FRAME_SECONDS and not any(frame.batch for frame in in_flight)
+    return now - in_flight[0].sent_at < SLOW_RESPONSE_THRESHOLD_SECONDS and not any(frame.batch for frame in in_flight)
 
 
 def _find_connection_to_pipeline(modules: Sequence[ModuleClient]) -> ModuleConnection | None:
@@ -518,7 +522,7 @@ def _find_connection_to_pipeline(modules: Sequence[ModuleClient]) -> ModuleConne
     return None
 
 
-def _fail_overdue_items(batch: Sequence[PendingItem], sweeps: int) -> None:
+def _fail_overdue_items(batch: Sequence[PendingWorkItem], sweeps: int) -> None:
     for pending in batch:
         if pending.deadline_sweep <= sweeps:
             _fail_item(pending, "no module answered in time")
@@ -530,5 +534,5 @@ def _make_too_large_error() -> ServiceError:
     )
 
 
-def _fail_item(pending: PendingItem, reason: str) -> None:
+def _fail_item(pending: PendingWorkItem, reason: str) -> None:
     pending.outcome.resolve(PeerUnavailable(reason))

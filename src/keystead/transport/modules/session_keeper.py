@@ -17,7 +17,7 @@ from keystead.primitives.hpke import RecipientKey
 from keystead.primitives.openssh import OperatorKey
 from keystead.transport.modules.module_client import ModuleClient
 
-CHECK_INTERVAL_SECONDS: Final = 1.0
+SESSION_CHECK_INTERVAL_SECONDS: Final = 1.0
 """How often to check for a change of the domain or of the system clock."""
 SESSION_GRACE_PERIOD_MS: Final = 30_000
 """After this long, every module should accept a session that one of them granted."""
@@ -136,7 +136,7 @@ class SessionRenewer:
             if self._is_outdated(session):
                 return False
             try:
-                async with asyncio.timeout(min(left, CHECK_INTERVAL_SECONDS)):
+                async with asyncio.timeout(min(left, SESSION_CHECK_INTERVAL_SECONDS)):
                     await self._discarded.wait()
                     return False
             except TimeoutError:

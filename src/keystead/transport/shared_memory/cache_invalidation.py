@@ -6,8 +6,8 @@ from typing import Final
 
 from keystead.core.ports import Randomness
 
-_SLOT_COUNT: Final = 16_384
-_STAMP_BYTES: Final = 8
+_VERSION_STAMP_COUNT: Final = 16_384
+_VERSION_STAMP_BYTES: Final = 8
 
 
 class CacheVersionTable:
@@ -21,12 +21,14 @@ class CacheVersionTable:
     def __init__(self, randomness: Randomness) -> None:
         """Start with all stamps at zero."""
         self._randomness = randomness
-        self._stamps: memoryview[int] = memoryview(mmap(-1, _SLOT_COUNT * _STAMP_BYTES)).cast("Q")
+        self._stamps: memoryview[int] = memoryview(mmap(-1, _VERSION_STAMP_COUNT * _VERSION_STAMP_BYTES)).cast("Q")
 
     def get_stamp(self, key_or_alias: Hashable) -> int:
         """Return the version stamp of a key or alias. A cached copy is valid only while the stamp is unchanged."""
-        return self._stamps[hash(key_or_alias) % _SLOT_COUNT]
+        return self._stamps[hash(key_or_alias) % _VERSION_STAMP_COUNT]
 
     def invalidate(self, key_or_alias: Hashable) -> None:
         """Replace the stamp of a key or alias that has changed."""
-        self._stamps[hash(key_or_alias) % _SLOT_COUNT] = int.from_bytes(self._randomness.token(_STAMP_BYTES), "big")
+        self._stamps[hash(key_or_alias) % _VERSION_STAMP_COUNT] = int.from_bytes(
+            self._randomness.token(_VERSION_STAMP_BYTES), "big"
+        )

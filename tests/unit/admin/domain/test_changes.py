@@ -18,10 +18,10 @@ from keystead.core.domain.change_request import AbandonToken, DamagedKey, DropDo
 from keystead.core.domain.state import (
     DEVICE_KEY_BYTES,
     DomainState,
-    HolderStatus,
     Member,
     MemberRole,
     RootSecretStorageKind,
+    SealingKeyStatus,
 )
 from keystead.errors import ForbiddenError, FormatError
 from tests.simulators.modules import ModuleDomain
@@ -40,21 +40,21 @@ class DomainPeers(LocalServicesClient):
         """Return a module that is not in the domain."""
         return msgspec.structs.replace(member(address), name=name)
 
-    def collect_offers(self, dropping: bytes) -> dict[bytes, bytes]:
+    def collect_proposed_sealing_keys(self, dropping: bytes) -> dict[bytes, bytes]:
         """Return the offers of the modules that answer."""
         ids = sorted(one.id for one in self.domain.state.members)
         given = dict(zip(ids, self.domain.offers(dropping), strict=True))
         return {module: offer for module, offer in given.items() if module not in self.silent}
 
-    def fetch_offer(self, address: str) -> bytes:
+    def fetch_proposed_sealing_key(self, address: str) -> bytes:
         """Return an offer."""
-        return self.collect_offers(b"")[bytes.fromhex(address)]
+        return self.collect_proposed_sealing_keys(b"")[bytes.fromhex(address)]
 
-    def request_destruction(self, address: str) -> bytes:
+    def request_sealing_key_destruction(self, address: str) -> bytes:
         """Raise FormatError."""
         raise FormatError(address)
 
-    def find_damage(self, key: str) -> DamagedKey:
+    def find_key_damage(self, key: str) -> DamagedKey:
         """Return a damaged key, given by the last digits of its id."""
         return DamagedKey(f"arn:aws:kms:eu-central-1:111122223333:key/11111111-1111-8111-8111-{key:0>12}", (1,))
 
@@ -115,7 +115,7 @@ def test_a_drop_brings_the_offers_of_all_who_stay(domain: ModuleDomain) -> None:
     old = domain.with_retired_key()
     domain.change(build_domain_key_drop(domain.state, DomainPeers(domain), old.hex()[:12], []))
     assert [one.id for one in domain.state.dropped] == [old]
-    assert HolderStatus.OUTSTANDING not in {holder.fate for holder in domain.state.holders}
+    assert SealingKeyStatus.OUTSTANDING not in {holder.fate for holder in domain.state.holders}
 
 
 def test_a_domain_key_is_named_by_as_much_of_its_id_as_tells_it_apart(domain: ModuleDomain) -> None:

@@ -83,7 +83,7 @@ def test_copied_documents_prove_a_domain_without_anything_else(parties: Parties,
     directory = published(parties, tmp_path / "copied")
     view = read_domain(where(directory, parties.state.domain.hex()))
     assert (view.state, view.hash) == (parties.state, parties.hash)
-    ((before, successor),) = view.successors()
+    ((before, successor),) = view.iter_verified_tokens()
     assert (before.version, successor.state) == (0, parties.state)
 
 

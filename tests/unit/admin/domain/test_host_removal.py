@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from keystead.admin.domain.host_removal import build_host_removal, require_format_level
+from keystead.admin.domain.host_removal import build_host_removal, check_removal_request_size
 from keystead.core.domain import change_request
 from keystead.core.domain.change_preview import preview_change
 from keystead.core.domain.change_request import (
@@ -16,8 +16,8 @@ from keystead.core.domain.change_request import (
     DomainChange,
     RecoverDomain,
 )
-from keystead.core.domain.hosts import collect_history
-from keystead.core.domain.quorum import QuorumRules, RequestKind, RoutineRequestRule, iter_operators
+from keystead.core.domain.hosts import build_host_history
+from keystead.core.domain.quorum import KeyRotationQuorumRule, QuorumRules, RequestKind, iter_operators
 from keystead.core.domain.state import MemberRole, Permission
 from keystead.core.domain.succession import apply_request
 from keystead.errors import ForbiddenError, FormatError
@@ -43,7 +43,7 @@ class Domain:
         people = [ADA, COORDINATOR, *services, person("identity", Permission.IDENTIFY), *([link] if is_named else [])]
         rules = QuorumRules(
             make_quorum_rule(1, ADA),
-            (RoutineRequestRule(RequestKind.ADD_DOMAIN_KEY, make_quorum_rule(1, ADA, COORDINATOR)),),
+            (KeyRotationQuorumRule(RequestKind.ADD_DOMAIN_KEY, make_quorum_rule(1, ADA, COORDINATOR)),),
         )
         modules = [f"{'host-a-' if is_named else ''}module-{number}" for number in (1, 2)]
         self.genesis = self.state = Parties(people, modules, rules).state
@@ -64,10 +64,10 @@ class Domain:
         self.changes.append(change)
 
     def build(self, *hosts: str, also: tuple[str, ...] = (), lost: bool = False) -> change_request.RemoveHost:
-        return build_host_removal(self.state, collect_history(self.genesis, self.changes), hosts, also, lost=lost)
+        return build_host_removal(self.state, build_host_history(self.genesis, self.changes), hosts, also, lost=lost)
 
     def list_warnings(self, change: DomainChange) -> list[str]:
-        preview = preview_change(self.state, self.request(change), collect_history(self.genesis, self.changes))
+        preview = preview_change(self.state, self.request(change), build_host_history(self.genesis, self.changes))
         return [warning for warning in preview.warnings if "no known host" in warning]
 
     def remove(self, *hosts: str, also: tuple[str, ...] = (), lost: bool = False) -> set[str]:
@@ -156,9 +156,9 @@ def test_two_lost_hosts_leave_with_one_request(domain: Domain) -> None:
     removal = domain.build("host-a", "host-b", "host-a", lost=True)
     encoded = change_request.CODEC.encode(domain.request(removal))
     assert change_request.get_required_format_level(approve_request(encoded, ADA)) == 4
-    require_format_level(domain.state, removal, 4, Path("data"))
-    require_format_level(domain.state, domain.build("host-a", lost=True), 3, Path("data"))
+    check_removal_request_size(domain.state, removal, 4, Path("data"))
+    check_removal_request_size(domain.state, domain.build("host-a", lost=True), 3, Path("data"))
     with pytest.raises(ForbiddenError) as refused:
-        require_format_level(domain.state, removal, 3, Path("data"))
+        check_removal_request_size(domain.state, removal, 3, Path("data"))
     assert "keystead domain request --data data recover host-c-module-1; then" in refused.value.next_step
     assert domain.remove("host-a", "host-b", lost=True) == FIRST_HOST_NAMES | list_names("host-b")

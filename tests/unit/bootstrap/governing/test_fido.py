@@ -167,5 +167,5 @@ def test_a_module_refuses_what_the_command_line_would_not_have_signed(
     )
     with pytest.raises(SignatureError):
         handler.parties.issued(
-            change_request.APPROVED_CODEC.encode(ApprovedRequest(encoded, signatures)), now=HostClock().now()
+            change_request.APPROVED_REQUEST_CODEC.encode(ApprovedRequest(encoded, signatures)), now=HostClock().now()
         )

@@ -356,7 +356,7 @@ def test_a_service_that_was_ready_comes_back_whatever_it_is_refused(tmp_path: Pa
     told: list[str] = []
     refused = f"say({watchdog.STARTUP_FAILED_STATUS_BYTE!r}); raise SystemExit(3)"
     ready = f"assert sys.argv[2:] == []; say({watchdog.READY_STATUS_BYTE!r}); raise SystemExit(4)"
-    back = f"assert sys.argv[2:] == [{watchdog.RESTART_ARGUMENT!r}]"
+    back = f"assert sys.argv[2:] == [{watchdog.SUPERVISOR_RESTARTED_ARGUMENT!r}]"
     program = lives(tmp_path / "runs", ready, refused, refused, back)
     assert Watchdog((program,), (), told.append).run() == 0
     assert told == [f"the supervisor ended (status {status}) and is started again" for status in (4, 3, 3)]

@@ -12,7 +12,12 @@ from keystead.core.domain import genesis
 from keystead.core.ports import Buffer
 from keystead.host.data_directory import DOMAIN_DIRECTORY, DataDirectory, list_region_directories
 from keystead.host.plan import ProcessSpec, StartupPlan
-from keystead.host.service_names import COORDINATOR, DEFAULT_MODULES, format_socket_address, locate_domain_pin
+from keystead.host.service_names import (
+    COORDINATOR,
+    DEFAULT_MODULES,
+    format_socket_address,
+    locate_pinned_domain_id_file,
+)
 from keystead.host.system import HostClock, HostDisk
 from keystead.identifiers import DomainId
 from keystead.persistence.domain_directory import GENESIS_FILE, DomainDocuments
@@ -41,7 +46,7 @@ class PinnedHandler(ModuleHandler):
 
     def on_channel_message(self, message: Buffer) -> None:
         """Answer a request."""
-        pin = locate_domain_pin(self._host.name)
+        pin = locate_pinned_domain_id_file(self._host.name)
         self._host.pinned = DomainId(bytes.fromhex(pin.read_text())) if pin.exists() else None
         super().on_channel_message(message)
 
@@ -111,7 +116,7 @@ def test_a_first_start_waits_for_processes_that_are_held(tmp_path: Path, monkeyp
         tls_key=None,
         most_keys=1,
     )
-    DataDirectory(tmp_path).begin_first_start()
+    DataDirectory(tmp_path).begin_initialization()
 
     async def story() -> None:
         host = BusyHost()
@@ -119,7 +124,7 @@ def test_a_first_start_waits_for_processes_that_are_held(tmp_path: Path, monkeyp
         founded = await run_first_start(plan, place, host, supervisor, SeededRandomness(1, "supervisor"))
         assert host.held == {*DEFAULT_MODULES, COORDINATOR}
         for module in host.domain.hosts:
-            assert module.module.in_service
+            assert module.module.is_in_service
             assert module.module.membership.installed_domain.state.domain.hex() == founded.domain
 
     simulate(story)

@@ -59,7 +59,7 @@ def test_a_start_that_times_out_says_so(monkeypatch, tmp_path) -> None:
         raise TimeoutError
 
     told = []
-    monkeypatch.setattr(main, "_run_plan", too_slow)
+    monkeypatch.setattr(main, "_run_startup_plan", too_slow)
     monkeypatch.setattr(main, "try_print_message", lambda *lines: told.extend(lines))
     with (tmp_path / "watchdog").open("wb") as watchdog:
         assert main.supervise("", watchdog.fileno(), is_restart=False) == 1

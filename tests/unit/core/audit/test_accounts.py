@@ -70,7 +70,7 @@ def test_a_use_concerns_the_caller_and_who_owns_a_key() -> None:
     reader, numbers = read(log)
     assert numbers == [1, 2, 3, 4]
     assert {account: end.uses for account, end in reader.accounts.items()} == {ACCOUNT: 4, OTHER: 2}
-    assert (trail.get_account_end(OTHER), trail.get_account_end("000000000000")) == (
+    assert (trail.get_account_chain_head(OTHER), trail.get_account_chain_head("000000000000")) == (
         reader.accounts[OTHER],
         EMPTY_ACCOUNT_CHAIN_END,
     )
@@ -115,9 +115,9 @@ def test_long_uses_are_split() -> None:
     for encoded in block.accounts:
         piece = ACCOUNT_RECORDS_CODEC.decode(encoded)
         assert (piece.before, len(encoded) <= 2**20) == (before, True)
-        before = AccountHashChainHead(piece.last, compute_account_digest(encoded))
+        before = AccountHashChainHead(piece.last_sequence_number, compute_account_digest(encoded))
     chains.commit_block(0)
-    assert chains.get_end(ACCOUNT) == before
+    assert chains.get_chain_head(ACCOUNT) == before
     assert before.uses == len(uses)
 
 
@@ -141,14 +141,14 @@ def test_a_trail_that_began_long_ago_says_since_when_accounts_are_apart() -> Non
     for number in (1, 2):
         AuditTrail(log, SIGNING, permitted(2)).record(make_audit_block(number, time=number))
     trail = started(log)
-    assert (trail.get_account_end(ACCOUNT), trail.account_chains_start) == (EMPTY_ACCOUNT_CHAIN_END, 3)
+    assert (trail.get_account_chain_head(ACCOUNT), trail.per_account_chains_start_time) == (EMPTY_ACCOUNT_CHAIN_END, 3)
     trail.record(make_audit_block(3))
-    assert (started(log).account_chains_start, read(log)[0].accounts[ACCOUNT].uses) == (3, 1)
+    assert (started(log).per_account_chains_start_time, read(log)[0].accounts[ACCOUNT].uses) == (3, 1)
 
 
 def test_no_end_is_stated_before_the_upgrade_is_finished() -> None:
     with pytest.raises(NeedsHigherLevel):
-        AuditTrail(MemoryLog(), SIGNING, permitted(2)).get_account_end(ACCOUNT)
+        AuditTrail(MemoryLog(), SIGNING, permitted(2)).get_account_chain_head(ACCOUNT)
 
 
 def test_a_list_of_many_accounts_is_not_in_every_part() -> None:
@@ -164,14 +164,14 @@ def test_a_list_of_many_accounts_is_not_in_every_part() -> None:
         trail.record(make_audit_block(number))
     lists = [part for part in log.files if is_self_contained(log.read(part, 0, 4096))]
     assert lists == [1, 2]
-    assert [trail.is_needed(part) for part in (1, 2, 11)] == [False, True, True]
+    assert [trail.is_file_needed_for_restart(part) for part in (1, 2, 11)] == [False, True, True]
     again = started(log)
-    assert again.get_account_end(ACCOUNT) == trail.get_account_end(ACCOUNT)
-    assert [again.is_needed(part) for part in (1, 2)] == [False, True]
+    assert again.get_account_chain_head(ACCOUNT) == trail.get_account_chain_head(ACCOUNT)
+    assert [again.is_file_needed_for_restart(part) for part in (1, 2)] == [False, True]
     again.record(make_audit_block(1))
     assert is_self_contained(log.read(12))
-    assert again.is_needed(12) > again.is_needed(11)
-    assert read(log, 5)[0].accounts[ACCOUNT] == again.get_account_end(ACCOUNT)
+    assert again.is_file_needed_for_restart(12) > again.is_file_needed_for_restart(11)
+    assert read(log, 5)[0].accounts[ACCOUNT] == again.get_account_chain_head(ACCOUNT)
     del log.files[12], log.files[6]
     with pytest.raises(OperatorError, match="audit file 6 cannot be read"):
         started(log)

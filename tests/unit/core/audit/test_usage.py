@@ -5,7 +5,7 @@ from msgspec.structs import replace
 from keystead.core.audit.blocks import AuditRecord
 from keystead.core.audit.reading import AuditEntry
 from keystead.core.audit.usage import HOUR_MS, UsageGroup, count_usage
-from keystead.core.protocols.aws_json.extension import ENCRYPT_BATCH
+from keystead.core.protocols.aws_json.extension import ENCRYPT_BATCH_OPERATION
 from keystead.core.protocols.proof import VIA_SERVICE_CONDITION_KEY
 from keystead.identifiers import ModuleId
 from tests.simulators.audit_trails import ACCOUNT, KEY_ARN, OTHER_KEY_ARN, ROOT_CLAIMS
@@ -48,5 +48,7 @@ def test_uses_are_counted_by_what_they_have_in_common():
 def test_each_item_of_a_batch_is_a_use():
     """And fails by itself."""
     code = "AccessDeniedException (items 2, 3); InvalidCiphertextException (items 12)"
-    found = count_usage([entry(1, replace(ROOT_CLAIMS, action=ENCRYPT_BATCH), contexts=({},) * 20, code=code)])
+    found = count_usage(
+        [entry(1, replace(ROOT_CLAIMS, action=ENCRYPT_BATCH_OPERATION), contexts=({},) * 20, code=code)]
+    )
     assert [(counts.uses, counts.failed) for counts in found.values()] == [(20, 3)]

@@ -14,7 +14,7 @@ from keystead.core.domain.change_preview import (
     preview_change,
 )
 from keystead.core.domain.change_request import (
-    APPROVED_CODEC,
+    APPROVED_REQUEST_CODEC,
     REQUEST_KINDS,
     AbandonToken,
     AddDomainKey,
@@ -205,7 +205,7 @@ def test_a_drop_warns_about_recovery_members(recovery: list[str]) -> None:
     domain = ModuleDomain(3)
     domain.recovery.update(recovery)
     old = domain.with_key().with_retired_key()
-    approved = APPROVED_CODEC.decode(domain.approved(DropDomainKey(old, domain.offers(old), ())))
+    approved = APPROVED_REQUEST_CODEC.decode(domain.approved(DropDomainKey(old, domain.offers(old), ())))
     _, *warnings = preview_change(domain.state, change_request.CODEC.decode(approved.request)).warnings
     told = "no shredding is complete until these recovery members renew their sealing keys: "
     assert warnings == [told + name for name in recovery]

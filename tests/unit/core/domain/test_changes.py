@@ -18,25 +18,25 @@ from keystead.core.domain.change_request import (
     DiscardDamagedKeys,
     DomainChange,
     DropDomainKey,
-    RecordDestruction,
+    RecordSealingKeyDestruction,
     RecoverDomain,
     ReinstateDomainKey,
     RemoveMember,
-    RenewHolder,
+    RenewSealingKey,
     RetireDomainKey,
 )
 from keystead.core.domain.changes import apply_change, derive_domain_key_id
-from keystead.core.domain.promise import get_members_that_must_promise
+from keystead.core.domain.promise import get_members_that_must_promise_install
 from keystead.core.domain.quorum import QuorumRules
 from keystead.core.domain.state import (
     DEVICE_KEY_BYTES,
-    DomainKeyHolder,
     DomainKeyStatus,
     DomainSettings,
-    HolderStatus,
     Member,
     MemberRole,
     RootSecretStorageKind,
+    SealingKeyRecord,
+    SealingKeyStatus,
 )
 from keystead.errors import SignatureError, StateMismatch
 from keystead.identifiers import DomainKeyId
@@ -93,7 +93,7 @@ def offer_of(parties: Parties, name: str, **changed: object) -> bytes:
         "member": module(name).id,
         "key": module(name).signing,
     }
-    return offer.CODEC.encode(offer.sign_offer(**fields | changed))  # type: ignore[arg-type]
+    return offer.CODEC.encode(offer.sign_proposed_sealing_key(**fields | changed))  # type: ignore[arg-type]
 
 
 def offers_of(parties: Parties, *names: str) -> tuple[bytes, ...]:
@@ -102,12 +102,12 @@ def offers_of(parties: Parties, *names: str) -> tuple[bytes, ...]:
     return tuple(offer_of(parties, name, dropping=dropping) for name in sorted(names, key=lambda name: module(name).id))
 
 
-def entries(parties: Parties, name: str) -> list[DomainKeyHolder]:
+def entries(parties: Parties, name: str) -> list[SealingKeyRecord]:
     """Return a module's holder entries."""
     return [one for one in parties.state.holders if one.module == module(name).id]
 
 
-def fates(parties: Parties, name: str) -> list[HolderStatus]:
+def fates(parties: Parties, name: str) -> list[SealingKeyStatus]:
     """Return the fates of a module's sealing keys."""
     return [one.fate for one in entries(parties, name)]
 
@@ -150,16 +150,16 @@ def test_a_drop_renews_the_sealing_keys_of_remaining_members(parties: Parties) -
     assert {one.sealing for one in state.members} == {offer.CODEC.decode(one).sealing for one in offers}
     assert {one.slot for one in state.members} == {RootSecretStorageKind.PKCS11}
     former = [one for one in state.holders if one.until == version]
-    assert [one.fate for one in former] == [HolderStatus.RENEWED] * 3
-    assert set(state.list_holders(dropped)) == set(former)
-    assert set(state.list_holders(parties.state.newest_key_id)) == set(state.holders)
+    assert [one.fate for one in former] == [SealingKeyStatus.RENEWED] * 3
+    assert set(state.list_sealing_keys_for_domain_key(dropped)) == set(former)
+    assert set(state.list_sealing_keys_for_domain_key(parties.state.newest_key_id)) == set(state.holders)
 
 
 def test_a_former_member_does_not_hold_later_domain_keys(parties: Parties) -> None:
     """Shredding under a later domain key does not wait for it."""
     change(parties, RemoveMember(module("module-3").id))
     change(parties, AddDomainKey())
-    held = {one.module for one in parties.state.list_holders(parties.state.newest_key_id)}
+    held = {one.module for one in parties.state.list_sealing_keys_for_domain_key(parties.state.newest_key_id)}
     assert held == {module(name).id for name in NAMES[:2]}
 
 
@@ -169,7 +169,7 @@ def test_a_parked_member_leaves_with_an_outstanding_key(parties: Parties) -> Non
     request = parties.request(DropDomainKey(old_key(parties), offers_of(parties, "module-1", "module-3"), (parked,)))
     state = parties.verify_successor(parties.token(request, ADA)).state
     assert state.find_member(parked) is None
-    assert [one.fate for one in state.holders if one.module == parked] == [HolderStatus.OUTSTANDING]
+    assert [one.fate for one in state.holders if one.module == parked] == [SealingKeyStatus.OUTSTANDING]
 
 
 def test_a_recovery_member_may_lack_an_offer(parties: Parties) -> None:
@@ -178,45 +178,49 @@ def test_a_recovery_member_may_lack_an_offer(parties: Parties) -> None:
     change(parties, AddMember(recovery("module-4")))
     request = parties.request(DropDomainKey(dropped, offers_of(parties, *NAMES), ()))
     state = parties.verify_successor(parties.token(request, ADA)).state
-    held = [one for one in state.list_holders(dropped) if one.fate is not HolderStatus.RENEWED]
-    assert [(one.module, one.fate) for one in held] == [(module("module-4").id, HolderStatus.HOLDS)]
+    held = [one for one in state.list_sealing_keys_for_domain_key(dropped) if one.fate is not SealingKeyStatus.RENEWED]
+    assert [(one.module, one.fate) for one in held] == [(module("module-4").id, SealingKeyStatus.HOLDS)]
 
 
 def test_a_recovery_members_former_key_is_outstanding_until_it_attests(parties: Parties) -> None:
     """Its renewal does not prove the destruction of the old key."""
     change(parties, AddMember(recovery("module-4")))
-    change(parties, RenewHolder(offer_of(parties, "module-4")))
-    assert fates(parties, "module-4") == [HolderStatus.OUTSTANDING, HolderStatus.HOLDS]
-    attested = destruction.sign_attestation(parties.state.domain, parties.state.version, module("module-4").signing)
-    change(parties, RecordDestruction(destruction.CODEC.encode(attested)))
-    assert fates(parties, "module-4") == [HolderStatus.DESTROYED, HolderStatus.HOLDS]
+    change(parties, RenewSealingKey(offer_of(parties, "module-4")))
+    assert fates(parties, "module-4") == [SealingKeyStatus.OUTSTANDING, SealingKeyStatus.HOLDS]
+    attested = destruction.sign_destruction_attestation(
+        parties.state.domain, parties.state.version, module("module-4").signing
+    )
+    change(parties, RecordSealingKeyDestruction(destruction.CODEC.encode(attested)))
+    assert fates(parties, "module-4") == [SealingKeyStatus.DESTROYED, SealingKeyStatus.HOLDS]
 
 
 def test_a_member_that_leaves_right_after_a_renewal_may_have_the_former_key(parties: Parties) -> None:
     """Only a promise of the next version would prove that it installed the renewal."""
-    change(parties, RenewHolder(offer_of(parties, "module-2")))
-    assert fates(parties, "module-2") == [HolderStatus.RENEWED, HolderStatus.HOLDS]
+    change(parties, RenewSealingKey(offer_of(parties, "module-2")))
+    assert fates(parties, "module-2") == [SealingKeyStatus.RENEWED, SealingKeyStatus.HOLDS]
     change(parties, RemoveMember(module("module-2").id))
-    assert fates(parties, "module-2") == [HolderStatus.OUTSTANDING, HolderStatus.OUTSTANDING]
-    change(parties, RenewHolder(offer_of(parties, "module-3")))
+    assert fates(parties, "module-2") == [SealingKeyStatus.OUTSTANDING, SealingKeyStatus.OUTSTANDING]
+    change(parties, RenewSealingKey(offer_of(parties, "module-3")))
     change(parties, AddDomainKey())
     change(parties, RemoveMember(module("module-3").id))
-    assert fates(parties, "module-3") == [HolderStatus.RENEWED, HolderStatus.OUTSTANDING]
+    assert fates(parties, "module-3") == [SealingKeyStatus.RENEWED, SealingKeyStatus.OUTSTANDING]
     change(parties, AddMember(recovery("module-4")))
-    change(parties, RenewHolder(offer_of(parties, "module-4")))
+    change(parties, RenewSealingKey(offer_of(parties, "module-4")))
     change(parties, RemoveMember(module("module-4").id))
-    assert fates(parties, "module-4") == [HolderStatus.OUTSTANDING, HolderStatus.OUTSTANDING]
+    assert fates(parties, "module-4") == [SealingKeyStatus.OUTSTANDING, SealingKeyStatus.OUTSTANDING]
 
 
 def test_an_attestation_covers_keys_up_to_its_version(parties: Parties) -> None:
     """A module that joins and leaves again must attest again."""
     change(parties, RemoveMember(module("module-2").id))
-    attested = destruction.sign_attestation(parties.state.domain, parties.state.version, module("module-2").signing)
-    word = RecordDestruction(destruction.CODEC.encode(attested))
+    attested = destruction.sign_destruction_attestation(
+        parties.state.domain, parties.state.version, module("module-2").signing
+    )
+    word = RecordSealingKeyDestruction(destruction.CODEC.encode(attested))
     change(parties, word)
     change(parties, AddMember(msgspec.structs.replace(member("module-2"), sealing=fresh_key())))
     change(parties, RemoveMember(module("module-2").id))
-    assert fates(parties, "module-2") == [HolderStatus.DESTROYED, HolderStatus.OUTSTANDING]
+    assert fates(parties, "module-2") == [SealingKeyStatus.DESTROYED, SealingKeyStatus.OUTSTANDING]
     with pytest.raises(StateMismatch, match="destruction is still unconfirmed"):
         change(parties, word)
 
@@ -227,8 +231,8 @@ def test_an_attestation_covers_only_the_modules_own_keys(parties: Parties) -> No
         change(parties, RemoveMember(module(name).id))
     change(parties, _attested(parties, "module-2", parties.state.version))
     assert (fates(parties, "module-2"), fates(parties, "module-3")) == (
-        [HolderStatus.DESTROYED],
-        [HolderStatus.OUTSTANDING],
+        [SealingKeyStatus.DESTROYED],
+        [SealingKeyStatus.OUTSTANDING],
     )
 
 
@@ -248,11 +252,11 @@ def test_a_recovery_continues_with_the_named_members(parties: Parties) -> None:
     request = parties.request(RecoverDomain(in_order(member("module-4"), new)))
     successor = parties.verify_successor(parties.token(request, ADA, by="module-4"))
     state = successor.state
-    assert get_members_that_must_promise(before, successor) == {module("module-4").id}
+    assert get_members_that_must_promise_install(before, successor) == {module("module-4").id}
     assert {one.name for one in state.members} == {"module-4", "new"}
     listed = {module("module-4").id, module("module-5").id}
-    assert {one.fate for one in state.holders if one.module not in listed} == {HolderStatus.OUTSTANDING}
-    assert {one.fate for one in state.holders if one.module in listed} == {HolderStatus.HOLDS}
+    assert {one.fate for one in state.holders if one.module not in listed} == {SealingKeyStatus.OUTSTANDING}
+    assert {one.fate for one in state.holders if one.module in listed} == {SealingKeyStatus.HOLDS}
 
 
 def test_recovery_members_need_not_promise(parties: Parties) -> None:
@@ -260,7 +264,7 @@ def test_recovery_members_need_not_promise(parties: Parties) -> None:
     change(parties, AddMember(recovery("module-4")))
     before = parties.state
     successor = parties.verify_successor(parties.token(parties.request(AddDomainKey()), ADA))
-    assert get_members_that_must_promise(before, successor) == {module(name).id for name in NAMES}
+    assert get_members_that_must_promise_install(before, successor) == {module(name).id for name in NAMES}
 
 
 def test_parameters_are_replaced(parties: Parties) -> None:
@@ -314,15 +318,15 @@ WRONG: dict[str, tuple[str, Callable[[Parties], DomainChange]]] = {
     "parking half": ("majority", half_parked),
     "an offer for another predecessor": (
         "another state",
-        lambda one: RenewHolder(offer_of(one, NAMES[0], predecessor=bytes(32))),
+        lambda one: RenewSealingKey(offer_of(one, NAMES[0], predecessor=bytes(32))),
     ),
     "an offer for another domain": (
         "another state",
-        lambda one: RenewHolder(offer_of(one, NAMES[0], domain=bytes(32))),
+        lambda one: RenewSealingKey(offer_of(one, NAMES[0], domain=bytes(32))),
     ),
     "an offer for the drop of a key": (
         "another state or change",
-        lambda one: RenewHolder(offer_of(one, NAMES[0], dropping=old_key(one))),
+        lambda one: RenewSealingKey(offer_of(one, NAMES[0], dropping=old_key(one))),
     ),
     "an offer for another drop": (
         "another state or change",
@@ -330,14 +334,14 @@ WRONG: dict[str, tuple[str, Callable[[Parties], DomainChange]]] = {
             old_key(one), (*offers_of(one, *NAMES)[:2], offer_of(one, NAMES[2], dropping=bytes(16))), ()
         ),
     ),
-    "an offer of who is no member": ("not (from )?a member", lambda one: RenewHolder(offer_of(one, "module-4"))),
+    "an offer of who is no member": ("not (from )?a member", lambda one: RenewSealingKey(offer_of(one, "module-4"))),
     "an offer of the key that is there": (
         "used before",
-        lambda one: RenewHolder(offer_of(one, NAMES[0], sealing=member(NAMES[0]).sealing)),
+        lambda one: RenewSealingKey(offer_of(one, NAMES[0], sealing=member(NAMES[0]).sealing)),
     ),
     "an offer of another member's key": (
         "used before",
-        lambda one: RenewHolder(offer_of(one, NAMES[0], sealing=member(NAMES[1]).sealing)),
+        lambda one: RenewSealingKey(offer_of(one, NAMES[0], sealing=member(NAMES[1]).sealing)),
     ),
     "abandoning as a token": ("produces no token", lambda _: AbandonToken(bytes(32), ())),
     "discarding as a token": (
@@ -374,17 +378,17 @@ WRONG: dict[str, tuple[str, Callable[[Parties], DomainChange]]] = {
     "an attestation of a version to come": ("future version", lambda one: _attested(one, "module-1", 99)),
     "an attestation for another domain": (
         "another domain",
-        lambda _: RecordDestruction(
-            destruction.CODEC.encode(destruction.sign_attestation(bytes(32), 1, module("module-1").signing))
+        lambda _: RecordSealingKeyDestruction(
+            destruction.CODEC.encode(destruction.sign_destruction_attestation(bytes(32), 1, module("module-1").signing))
         ),
     ),
     "the parameters that are there": ("unchanged", lambda one: ChangeParameters(one.state.parameters)),
 }
 
 
-def _attested(parties: Parties, name: str, version: int = 1) -> RecordDestruction:
-    word = destruction.sign_attestation(parties.state.domain, version, module(name).signing)
-    return RecordDestruction(destruction.CODEC.encode(word))
+def _attested(parties: Parties, name: str, version: int = 1) -> RecordSealingKeyDestruction:
+    word = destruction.sign_destruction_attestation(parties.state.domain, version, module(name).signing)
+    return RecordSealingKeyDestruction(destruction.CODEC.encode(word))
 
 
 @pytest.mark.parametrize("name", WRONG)
@@ -405,18 +409,18 @@ def test_offers_and_attestations_need_the_modules_own_signature(parties: Parties
     """Another module's signature is refused."""
     forged = offer_of(parties, "module-1", key=module("module-2").signing)
     with pytest.raises(SignatureError):
-        parties.token(parties.request(RenewHolder(forged)), ADA)
-    word = destruction.sign_attestation(parties.state.domain, 1, module("module-2").signing)
+        parties.token(parties.request(RenewSealingKey(forged)), ADA)
+    word = destruction.sign_destruction_attestation(parties.state.domain, 1, module("module-2").signing)
     public = module("module-1").signing.public
     lie = msgspec.structs.replace(word, ed25519=public.ed25519, mldsa65=public.mldsa65)
     with pytest.raises(SignatureError):
-        parties.token(parties.request(RecordDestruction(destruction.CODEC.encode(lie))), ADA)
+        parties.token(parties.request(RecordSealingKeyDestruction(destruction.CODEC.encode(lie))), ADA)
 
 
 def test_holders_name_sealing_keys_by_digest(parties: Parties) -> None:
     """Each entry has the key's SHA-256 and its slot."""
     (entry,) = entries(parties, "module-1")
-    assert entry == DomainKeyHolder(
+    assert entry == SealingKeyRecord(
         module("module-1").id, sha256(member("module-1").sealing), RootSecretStorageKind.FILE, 0
     )
 
@@ -482,7 +486,7 @@ def test_a_lost_device_can_always_be_removed(parties: Parties) -> None:
 def test_a_member_that_renewed_its_sealing_key_joined_before(parties: Parties) -> None:
     """And one that came back joined when it did."""
     first = module(NAMES[0]).id
-    applied(parties, RenewHolder(offer_of(parties, NAMES[0])))
+    applied(parties, RenewSealingKey(offer_of(parties, NAMES[0])))
     assert destruction.get_join_version(parties.state.holders, first) == 0
     applied(parties, RemoveMember(first))
     applied(parties, AddMember(msgspec.structs.replace(member(NAMES[0]), sealing=fresh_key())))

@@ -162,8 +162,8 @@ def test_a_ledger_accepts_only_the_pinned_genesis(parties: Parties) -> None:
 def test_a_new_module_gets_the_genesis(parties: Parties) -> None:
     """It need not be a member yet."""
     ledger = ledger_of(parties)
-    assert ledger.plan_delivery(module("module-1").id, None) == AdoptGenesis(parties.genesis)
-    assert ledger.plan_delivery(ModuleId(bytes(16)), None) == AdoptGenesis(parties.genesis)
+    assert ledger.choose_next_message(module("module-1").id, None) == AdoptGenesis(parties.genesis)
+    assert ledger.choose_next_message(ModuleId(bytes(16)), None) == AdoptGenesis(parties.genesis)
 
 
 def test_a_member_gets_each_message_of_an_installation_in_turn(parties: Parties) -> None:
@@ -171,28 +171,32 @@ def test_a_member_gets_each_message_of_an_installation_in_turn(parties: Parties)
     ledger = ledger_of(parties)
     one, other = (module(name).id for name in MODULES)
     origin = at(0, parties.hash)
-    assert ledger.plan_delivery(one, origin) is None
+    assert ledger.choose_next_message(one, origin) is None
     entry = ledger.verify(parties.token(parties.request(AddDomainKey()), ADA), None)
     ledger.append(entry)
     token = entry.successor.encoded
-    assert ledger.plan_delivery(one, origin) == ledger.plan_delivery(other, origin) == PromiseSuccessor(token)
+    assert (
+        ledger.choose_next_message(one, origin) == ledger.choose_next_message(other, origin) == PromiseSuccessor(token)
+    )
     entry.promises[one] = parties.promised("module-1", entry.position.hash)
-    assert ledger.plan_delivery(one, origin) is None
+    assert ledger.choose_next_message(one, origin) is None
     assert entry.detect_stage_completion() is None
     entry.promises[other] = parties.promised("module-2", entry.position.hash)
     assert entry.detect_stage_completion() is InstallationEvent.PROMISED_BY_ALL
-    assert ledger.plan_delivery(one, origin) is None
+    assert ledger.choose_next_message(one, origin) is None
     entry.stage = InstallationStage.SPREADING
     promises = tuple(entry.promises[key] for key in sorted(entry.promises))
-    assert ledger.plan_delivery(one, origin) == ledger.plan_delivery(other, origin) == Ingest(token, promises)
-    assert ledger.plan_delivery(one, entry.position) is None
+    assert (
+        ledger.choose_next_message(one, origin) == ledger.choose_next_message(other, origin) == Ingest(token, promises)
+    )
+    assert ledger.choose_next_message(one, entry.position) is None
     entry.installed.add(one)
     assert (entry.detect_stage_completion(), ledger.installed[1]) == (None, origin)
     entry.installed.add(other)
     assert entry.detect_stage_completion() is InstallationEvent.INSTALLED_BY_ALL
     entry.stage = InstallationStage.INSTALLED
     assert (ledger.in_flight, ledger.installed[1], entry.detect_stage_completion()) == (None, entry.position, None)
-    assert ledger.plan_delivery(other, origin) == Ingest(token, promises)
+    assert ledger.choose_next_message(other, origin) == Ingest(token, promises)
 
 
 def test_a_non_member_gets_only_installed_tokens(parties: Parties) -> None:
@@ -203,10 +207,10 @@ def test_a_non_member_gets_only_installed_tokens(parties: Parties) -> None:
     entry.promises = {module(name).id: parties.promised(name, entry.position.hash) for name in MODULES}
     entry.stage = InstallationStage.SPREADING
     outside, origin = module("module-3").id, at(0, parties.hash)
-    assert ledger.plan_delivery(outside, origin) is None
-    assert ledger.plan_delivery(module("module-1").id, origin) is not None
+    assert ledger.choose_next_message(outside, origin) is None
+    assert ledger.choose_next_message(module("module-1").id, origin) is not None
     entry.stage = InstallationStage.INSTALLED
-    assert ledger.plan_delivery(outside, origin) == ledger.plan_delivery(module("module-1").id, origin)
+    assert ledger.choose_next_message(outside, origin) == ledger.choose_next_message(module("module-1").id, origin)
 
 
 def test_a_module_outside_the_chain_gets_nothing(parties: Parties) -> None:
@@ -214,7 +218,7 @@ def test_a_module_outside_the_chain_gets_nothing(parties: Parties) -> None:
     ledger = ledger_of(parties)
     ledger.append(ledger.verify(parties.token(parties.request(AddDomainKey()), ADA), None))
     for position in (at(0, bytes(32)), at(1, bytes(32)), at(7, bytes(32))):
-        assert ledger.plan_delivery(module("module-1").id, position) is None
+        assert ledger.choose_next_message(module("module-1").id, position) is None
 
 
 def test_a_new_member_need_not_promise(parties: Parties) -> None:
@@ -222,7 +226,7 @@ def test_a_new_member_need_not_promise(parties: Parties) -> None:
     ledger = ledger_of(parties)
     entry = ledger.verify(parties.token(parties.request(AddMember(member("module-3"))), ADA), None)
     ledger.append(entry)
-    assert ledger.plan_delivery(module("module-3").id, at(0, parties.hash)) is None
+    assert ledger.choose_next_message(module("module-3").id, at(0, parties.hash)) is None
     assert list(ledger.list_members()) == sorted(module(name).id for name in (*MODULES, "module-3"))
     assert entry.added_keys == ()
 
@@ -230,6 +234,6 @@ def test_a_new_member_need_not_promise(parties: Parties) -> None:
 def test_a_member_cannot_send_another_members_promise(parties: Parties) -> None:
     """The ledger refuses it."""
     entry = ledger_of(parties).verify(parties.token(parties.request(AddDomainKey()), ADA), None)
-    entry.check_promise(module("module-1").id, parties.promised("module-1", entry.position.hash))
+    entry.check_install_promise(module("module-1").id, parties.promised("module-1", entry.position.hash))
     with pytest.raises(PromiseMissing):
-        entry.check_promise(module("module-1").id, parties.promised("module-2", entry.position.hash))
+        entry.check_install_promise(module("module-1").id, parties.promised("module-2", entry.position.hash))

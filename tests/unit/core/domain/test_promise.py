@@ -5,9 +5,9 @@ import pytest
 
 from keystead.core.domain import promise
 from keystead.core.domain.change_request import AddDomainKey, AddMember, RemoveMember
-from keystead.core.domain.promise import require_promises
+from keystead.core.domain.promise import require_install_promises
 from keystead.core.domain.quorum import QuorumRules
-from keystead.core.domain.succession import VerifiedSuccessorToken
+from keystead.core.domain.succession import VerifiedNextToken
 from keystead.errors import FormatError, PromiseMissing, SignatureError
 from tests.simulators.parties import Parties, make_quorum_rule, member, module, person
 
@@ -17,14 +17,14 @@ PARTIES = Parties([ADA], NAMES, QuorumRules(make_quorum_rule(1, ADA)))
 SUCCESSOR = PARTIES.verify_successor(PARTIES.token(PARTIES.request(AddDomainKey()), ADA))
 
 
-def promised(name: str, successor: VerifiedSuccessorToken = SUCCESSOR) -> bytes:
+def promised(name: str, successor: VerifiedNextToken = SUCCESSOR) -> bytes:
     """Return a module's promise."""
     return PARTIES.promised(name, successor.hash)
 
 
-def judge(*promises: bytes, successor: VerifiedSuccessorToken = SUCCESSOR) -> None:
+def judge(*promises: bytes, successor: VerifiedNextToken = SUCCESSOR) -> None:
     """Check whether these promises are sufficient."""
-    require_promises(PARTIES.state, PARTIES.hash, successor, promises)
+    require_install_promises(PARTIES.state, PARTIES.hash, successor, promises)
 
 
 def test_the_promises_of_all_members_suffice() -> None:

@@ -22,7 +22,7 @@ from keystead.core.domain.change_request import (
     get_required_format_level,
 )
 from keystead.core.domain.domain_token import DomainToken, TokenBody
-from keystead.core.domain.quorum import QuorumRules, RequestKind, RoutineRequestRule
+from keystead.core.domain.quorum import KeyRotationQuorumRule, QuorumRules, RequestKind
 from keystead.core.domain.state import DEVICE_KEY_BYTES, DomainKeyEntry, Operator, Permission, RootSecretStorageKind
 from keystead.errors import (
     FormatError,
@@ -57,7 +57,7 @@ FRONT_END = person("front-end", Permission.SERVE)
 STRANGER = person("stranger")
 LINK = person("host-b", Permission.LINK)
 CONSTITUTION = make_quorum_rule(3, *PEOPLE)
-RULES = QuorumRules(CONSTITUTION, (RoutineRequestRule(RequestKind.ADD_DOMAIN_KEY, make_quorum_rule(2, *PEOPLE)),))
+RULES = QuorumRules(CONSTITUTION, (KeyRotationQuorumRule(RequestKind.ADD_DOMAIN_KEY, make_quorum_rule(2, *PEOPLE)),))
 SUBSETS = list(chain.from_iterable(combinations(PEOPLE, size) for size in range(len(PEOPLE) + 1)))
 
 COMMANDS: dict[str, tuple[DomainChange, int]] = {
@@ -211,7 +211,7 @@ WRONG_CHANGES: dict[str, tuple[type[Refusal], DomainChange]] = {
         ChangeRules(
             QuorumRules(
                 make_quorum_rule(1, *PEOPLE),
-                (RoutineRequestRule(RequestKind.ADD_DOMAIN_KEY, make_quorum_rule(2, *PEOPLE)),),
+                (KeyRotationQuorumRule(RequestKind.ADD_DOMAIN_KEY, make_quorum_rule(2, *PEOPLE)),),
             )
         ),
     ),

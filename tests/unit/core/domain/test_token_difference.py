@@ -5,7 +5,7 @@ import pytest
 
 from keystead.core.domain.change_request import AddDomainKey, AddMember, DomainChange, RemoveMember, RetireDomainKey
 from keystead.core.domain.quorum import QuorumRules
-from keystead.core.domain.token_difference import CODEC, encode_difference, rebuild_token
+from keystead.core.domain.token_difference import CODEC, encode_token_delta, rebuild_token
 from keystead.errors import FormatError, Refusal, SignatureError, StateMismatch, WrongPredecessor
 from tests.simulators.parties import Parties, make_quorum_rule, member, module, person
 
@@ -42,7 +42,7 @@ def test_a_difference_token_is_rebuilt_exactly(parties: Parties, what: str) -> N
         "remove a member": RemoveMember(module("module-8").id),
     }
     token = token_of(parties, changes[what])
-    sent = encode_difference(parties.verify_successor(token))
+    sent = encode_token_delta(parties.verify_successor(token))
     assert len(sent) < len(token) * 2 // 3
     assert rebuild_token(parties.state, parties.hash, sent) == token
     assert rebuild_token(parties.state, parties.hash, token) == token
@@ -50,7 +50,7 @@ def test_a_difference_token_is_rebuilt_exactly(parties: Parties, what: str) -> N
 
 def test_a_difference_from_another_state_is_refused(parties: Parties) -> None:
     """It names the token on which it is based."""
-    sent = encode_difference(parties.verify_successor(token_of(parties, AddDomainKey())))
+    sent = encode_token_delta(parties.verify_successor(token_of(parties, AddDomainKey())))
     parties.follow(token_of(parties, AddDomainKey()))
     with pytest.raises(WrongPredecessor):
         rebuild_token(parties.state, parties.hash, sent)
@@ -58,7 +58,7 @@ def test_a_difference_from_another_state_is_refused(parties: Parties) -> None:
 
 def test_an_altered_difference_does_not_yield_a_valid_token(parties: Parties) -> None:
     """The rebuilt token is verified like any other."""
-    sent = encode_difference(parties.verify_successor(token_of(parties, AddDomainKey())))
+    sent = encode_token_delta(parties.verify_successor(token_of(parties, AddDomainKey())))
     given = CODEC.decode(sent)
     for changed in (
         msgspec.structs.replace(given, commitment=bytes(32)),
@@ -77,7 +77,7 @@ def test_an_altered_difference_does_not_yield_a_valid_token(parties: Parties) ->
 
 def test_an_invalid_difference_is_refused(parties: Parties) -> None:
     """Either its request does not apply, or the rest is malformed."""
-    sent = encode_difference(parties.verify_successor(token_of(parties, AddMember(member("module-9")))))
+    sent = encode_token_delta(parties.verify_successor(token_of(parties, AddMember(member("module-9")))))
     with pytest.raises(StateMismatch):
         rebuild_token(msgspec.structs.replace(parties.state, members=(member("module-9"),)), parties.hash, sent)
     for wrong in (sent[:-1], sent + b"\x00"):

@@ -18,7 +18,7 @@ from keystead.core.domain_key_rotation.rotation import (
     detect_rotation_event,
     find_dropped_domain_keys,
     find_newly_retired_domain_keys,
-    list_drop_blockers,
+    list_reasons_to_keep_old_keys,
 )
 from keystead.errors import RotationDenied
 from keystead.identifiers import DomainKeyId
@@ -111,18 +111,18 @@ def test_age_and_operations_trigger_a_rotation(
     limits: RotationLimits, age: int, operations: int, cause: RotationCause | None
 ) -> None:
     """They do at the limit, not below it, and never without a limit."""
-    assert limits.get_due_cause(age, operations) is cause
+    assert limits.get_reason_to_rotate(age, operations) is cause
 
 
 def test_no_domain_key_is_dropped_that_a_replica_may_need(states: dict[str, DomainState]) -> None:
     """The replica may take over the database, with records from before their rewrap."""
-    (reason,) = list_drop_blockers(_ready(states), states["retired"], 0, [NEEDS_NONE], NOW, ["standby-2"])
+    (reason,) = list_reasons_to_keep_old_keys(_ready(states), states["retired"], 0, [NEEDS_NONE], NOW, ["standby-2"])
     assert "standby-2" in reason
 
 
 def test_a_drop_without_obstacles(states: dict[str, DomainState]) -> None:
     """All keys are rewrapped, the retirement period is over, and a newer backup exists."""
-    assert list_drop_blockers(_ready(states), states["retired"], 0, [NEEDS_NONE], NOW) == ()
+    assert list_reasons_to_keep_old_keys(_ready(states), states["retired"], 0, [NEEDS_NONE], NOW) == ()
 
 
 @pytest.mark.parametrize(
@@ -143,25 +143,28 @@ def test_each_missing_condition_is_an_obstacle(
     words: str,
 ) -> None:
     """Each one is reported in words."""
-    (told,) = list_drop_blockers(replace(_ready(states), **changed), states["retired"], live, backups, now)
+    (told,) = list_reasons_to_keep_old_keys(replace(_ready(states), **changed), states["retired"], live, backups, now)
     assert words in told
 
 
 def test_a_backup_that_needs_an_old_domain_key_does_not_count(states: dict[str, DomainState]) -> None:
     """It started after the last rewrap by the clock, but contains earlier records."""
     old, new = states["before"].newest_key_id, states["added"].newest_key_id
-    (told,) = list_drop_blockers(_ready(states), states["retired"], 0, [frozenset({old, new})], NOW)
+    (told,) = list_reasons_to_keep_old_keys(_ready(states), states["retired"], 0, [frozenset({old, new})], NOW)
     assert "does not need the old domain keys" in told
     assert (
-        list_drop_blockers(_ready(states), states["retired"], 0, [frozenset({old, new}), frozenset({new})], NOW) == ()
+        list_reasons_to_keep_old_keys(
+            _ready(states), states["retired"], 0, [frozenset({old, new}), frozenset({new})], NOW
+        )
+        == ()
     )
 
 
 def test_only_the_backup_can_be_waived(states: dict[str, DomainState]) -> None:
     """Records that still need the old key remain an obstacle."""
     waived = replace(_ready(states), waived=True)
-    assert list_drop_blockers(waived, states["retired"], 0, [], NOW) == ()
-    assert len(list_drop_blockers(waived, states["retired"], 1, [], NOW)) == 1
+    assert list_reasons_to_keep_old_keys(waived, states["retired"], 0, [], NOW) == ()
+    assert len(list_reasons_to_keep_old_keys(waived, states["retired"], 1, [], NOW)) == 1
 
 
 def test_retired_and_dropped_domain_keys_are_found(states: dict[str, DomainState]) -> None:

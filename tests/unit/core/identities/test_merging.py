@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from keystead.core.identities.client_certificates import index_certificates
-from keystead.core.identities.entry_fields import stamp_new_version
+from keystead.core.identities.entry_fields import record_change_in_history
 from keystead.core.identities.issuers import Issuer, IssuerKey
 from keystead.core.identities.managed_policies import ManagedPolicy, PolicyVersion
 from keystead.core.identities.merging import merge_stores
@@ -46,7 +46,7 @@ ISSUER_KEYS = tuple(IssuerKey(name, "RS256", name.encode()) for name in "123")
 ISSUER = Issuer(name="login", url="https://login", audiences=("keys",), keys=ISSUER_KEYS)
 SEALING_KEYS = (SealingKey(1, bytes(32)),)
 EMPTY = IdentityStore((), SEALING_KEYS, SEALING_KEYS)
-BASE = stamp_new_version(
+BASE = record_change_in_history(
     EMPTY, replace(EMPTY, identities=(ROOT, ADA), policies=(POLICY,), issuers=(ISSUER,)), OperatorId(bytes(16)), 1
 )
 
@@ -58,7 +58,7 @@ def change_ada(**fields):
 def merge(first, second):
     """Return the merge of two changes of the same store, which must not depend on their order."""
     sides = [
-        stamp_new_version(BASE, replace(BASE, **change), OperatorId(bytes([host]) * 16), 2)
+        record_change_in_history(BASE, replace(BASE, **change), OperatorId(bytes([host]) * 16), 2)
         for host, change in enumerate((first, second), 1)
     ]
     assert merge_stores(*sides) == merge_stores(*reversed(sides))

@@ -2,7 +2,7 @@
 
 import pytest
 
-from keystead.core.identities.principals import Identity, PrincipalNames
+from keystead.core.identities.principals import Identity, PrincipalNameIndex
 
 ACCOUNT = "123456789012"
 IAM, STS = f"arn:aws:iam::{ACCOUNT}", f"arn:aws:sts::{ACCOUNT}"
@@ -41,8 +41,8 @@ MISSING = [
 def test_registered_principals_exist_by_arn_and_unique_id(arn: str, unique_id: str) -> None:
     """So do all sessions of a role and all federated users of an account. Accounts have one name."""
     assert (
-        PrincipalNames(REGISTER).find_existing([arn])
-        == PrincipalNames(REGISTER).find_existing([unique_id])
+        PrincipalNameIndex(REGISTER).find_existing([arn])
+        == PrincipalNameIndex(REGISTER).find_existing([unique_id])
         == {arn: unique_id}
     )
 
@@ -50,4 +50,4 @@ def test_registered_principals_exist_by_arn_and_unique_id(arn: str, unique_id: s
 @pytest.mark.parametrize("name", MISSING)
 def test_other_principals_do_not_exist(name: str) -> None:
     """Such as a user with another path, or a session of an unknown role."""
-    assert PrincipalNames(REGISTER).find_existing([name]) == {}
+    assert PrincipalNameIndex(REGISTER).find_existing([name]) == {}

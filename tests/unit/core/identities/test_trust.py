@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from keystead.core.identities.principals import Identity, PrincipalNames
+from keystead.core.identities.principals import Identity, PrincipalNameIndex
 from keystead.core.identities.trust import compile_trust_policy, prepare_trust_policy, render_trust_policy
 from keystead.core.policy.decision import Allow
 from keystead.core.policy.evaluation import evaluate
@@ -15,7 +15,7 @@ from keystead.identifiers import AccountId
 
 ACCOUNT = "123456789012"
 ALICE, APP = f"arn:aws:iam::{ACCOUNT}:user/alice", f"arn:aws:iam::{ACCOUNT}:role/team/app"
-NAMES = PrincipalNames((Identity(f"arn:aws:iam::{ACCOUNT}:root", ACCOUNT), Identity(ALICE, "AIDAALICEALICEALICE")))
+NAMES = PrincipalNameIndex((Identity(f"arn:aws:iam::{ACCOUNT}:root", ACCOUNT), Identity(ALICE, "AIDAALICEALICEALICE")))
 GITHUB = "token.actions.githubusercontent.com"
 PROVIDER = {"Federated": f"arn:aws:iam::{ACCOUNT}:oidc-provider/{GITHUB}"}
 
@@ -50,7 +50,7 @@ def test_whoever_gets_the_name_of_a_former_user_cannot_take_his_roles():
     assert admits(stored, "AIDAALICEALICEALICE")
     assert not admits(stored, "AIDAANOTHERANOTHER")
     assert render_trust_policy(stored, NAMES) == written()
-    assert "AIDAALICEALICEALICE" in render_trust_policy(stored, PrincipalNames(()))
+    assert "AIDAALICEALICEALICE" in render_trust_policy(stored, PrincipalNameIndex(()))
 
 
 @pytest.mark.parametrize(

@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from keystead.core.identities.issuers import Issuer, check_issuer
-from keystead.core.identities.principals import PrincipalNames
+from keystead.core.identities.principals import PrincipalNameIndex
 from keystead.core.identities.trust import prepare_trust_policy
 from keystead.core.identities.web_trust import find_provider_problems
 from keystead.core.policy.document import PolicyKind, parse_policy
@@ -33,7 +33,7 @@ def write_policy(operator, claim, value, *, audience="keys", **members):
 
 def find_refusal(policy, issuer=ISSUER):
     try:
-        prepare_trust_policy(policy, PrincipalNames(()), issuers=(issuer,))
+        prepare_trust_policy(policy, PrincipalNameIndex(()), issuers=(issuer,))
     except ServiceError as error:
         return error.message
     return ""

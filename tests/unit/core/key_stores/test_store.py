@@ -4,11 +4,11 @@ import pytest
 from msgspec import structs
 
 from keystead.core.key_stores.store import (
-    BINDING_GRACE_PERIOD_MS,
     CLOUDHSM_STORE_TYPE,
+    KEY_CREATION_GRACE_PERIOD_MS,
     ExternalKeyBinding,
     KeyStore,
-    apply_statuses,
+    apply_reported_key_states,
 )
 from keystead.core.protocols.key_store_requests import BindingStatus, KeyBinding
 
@@ -22,10 +22,10 @@ TIE = KeyBinding("arn", STORE.id, "key")
 @pytest.mark.parametrize("member", ["resource", "store", "key"])
 def test_the_status_of_another_binding_changes_nothing(member: str) -> None:
     """Key names may repeat between key stores, and a key may be bound to another customer's key by now."""
-    assert apply_statuses(STORE, [BindingStatus(TIE, "ended")], BINDING_GRACE_PERIOD_MS) != STORE
+    assert apply_reported_key_states(STORE, [BindingStatus(TIE, "ended")], KEY_CREATION_GRACE_PERIOD_MS) != STORE
     assert (
-        apply_statuses(
-            STORE, [BindingStatus(structs.replace(TIE, **{member: "other"}), "ended")], BINDING_GRACE_PERIOD_MS
+        apply_reported_key_states(
+            STORE, [BindingStatus(structs.replace(TIE, **{member: "other"}), "ended")], KEY_CREATION_GRACE_PERIOD_MS
         )
         is STORE
     )
@@ -34,5 +34,5 @@ def test_the_status_of_another_binding_changes_nothing(member: str) -> None:
 def test_a_key_to_be_destroyed_is_not_forgotten() -> None:
     """Even if an old report that its customer's key is missing is replayed."""
     ending = structs.replace(STORE, keys={"key": structs.replace(HELD, ended=True)})
-    assert apply_statuses(STORE, [BindingStatus(TIE, "missing")], BINDING_GRACE_PERIOD_MS).keys == {}
-    assert apply_statuses(ending, [BindingStatus(TIE, "missing")], BINDING_GRACE_PERIOD_MS) is ending
+    assert apply_reported_key_states(STORE, [BindingStatus(TIE, "missing")], KEY_CREATION_GRACE_PERIOD_MS).keys == {}
+    assert apply_reported_key_states(ending, [BindingStatus(TIE, "missing")], KEY_CREATION_GRACE_PERIOD_MS) is ending

@@ -17,11 +17,11 @@ from keystead.core.keys.metadata import (
     ShreddingRule,
     decode_metadata,
     encode_metadata,
-    get_end_date,
+    get_destruction_date,
     get_required_format_level,
 )
 from keystead.core.keys.record import PUBLIC_KEY_ATTACHMENT
-from keystead.core.keys.states import has_ended
+from keystead.core.keys.states import is_deleted_or_shredded
 from keystead.errors import FormatError
 from keystead.identifiers import AccountId, KeyId, Region
 from tests.simulators.operations import REGION, SimulatedService
@@ -181,8 +181,8 @@ def metadata() -> KeyMetadata:
 def test_a_key_ends_at_the_earliest_of_its_dates(metadata: KeyMetadata, fields: dict[str, Any], expected: int) -> None:
     """Time without use counts from the last use, or from the rule's creation if that is later."""
     ruled = replace(metadata, **fields)
-    assert get_end_date(ruled) == expected
+    assert get_destruction_date(ruled) == expected
     if expected:
-        assert [has_ended(ruled, moment) for moment in (expected - 1, expected)] == [False, True]
+        assert [is_deleted_or_shredded(ruled, moment) for moment in (expected - 1, expected)] == [False, True]
     else:
-        assert not has_ended(ruled, 2**52)
+        assert not is_deleted_or_shredded(ruled, 2**52)

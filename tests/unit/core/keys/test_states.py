@@ -8,8 +8,8 @@ import pytest
 from keystead.core.keys.metadata import BackingKey, KeyMetadata, ShreddingRule
 from keystead.core.keys.states import (
     CANCEL_DELETION_RULE,
+    CRYPTO_OPERATION_STATE_RULE,
     KEY_STATES,
-    KEY_USE_RULE,
     SCHEDULE_DELETION_RULE,
     allow_only_in_states,
     check_key_state,
@@ -100,6 +100,6 @@ def test_a_suspended_key_counts_as_disabled(enabled: KeyMetadata) -> None:
     metadata = msgspec.structs.replace(enabled, suspended=SUSPENSION)
     assert get_effective_state(metadata, START_TIME_MS) == "Disabled"
     with pytest.raises(ServiceError, match="is disabled"):
-        check_key_state(metadata, KEY_USE_RULE, START_TIME_MS)
+        check_key_state(metadata, CRYPTO_OPERATION_STATE_RULE, START_TIME_MS)
     pending = msgspec.structs.replace(metadata, state="PendingDeletion", deletion=1)
     assert get_effective_state(pending, START_TIME_MS) == "PendingDeletion"

@@ -6,7 +6,7 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from keystead.core.identities.store import SealingKey
-from keystead.core.objects.buckets import Bucket, open_bucket, reseal_bucket, seal_bucket
+from keystead.core.objects.buckets import Bucket, decrypt_bucket_record, encrypt_bucket_record, reencrypt_bucket_record
 from keystead.errors import FormatError, SealError
 from tests.simulators.simulated_host import SeededRandomness
 
@@ -22,13 +22,13 @@ def keys(*generations):
 
 def test_the_first_key_makes_the_form_that_version_0_2_reads():
     """Until it is replaced."""
-    sealed = seal_bucket(BUCKET, keys(1), DICE)
+    sealed = encrypt_bucket_record(BUCKET, keys(1), DICE)
     assert sealed[:1] == b"\x01"
-    assert open_bucket(sealed, "documents", keys(1, 2)) == BUCKET
+    assert decrypt_bucket_record(sealed, "documents", keys(1, 2)) == BUCKET
     with pytest.raises(SealError):
-        open_bucket(sealed, "another", keys(1))
+        decrypt_bucket_record(sealed, "another", keys(1))
     with pytest.raises(SealError):
-        open_bucket(sealed, "documents", keys(2))
+        decrypt_bucket_record(sealed, "documents", keys(2))
 
 
 @given(st.lists(st.sampled_from([1, 2, 3, 4, 5]), min_size=1, max_size=8).map(sorted))
@@ -37,23 +37,23 @@ def test_a_backup_opens_the_last_record_of_its_time(generations):
     record, last = b"", {}
     for number, generation in enumerate(generations):
         changed = replace(BUCKET, created=number)
-        record = seal_bucket(changed, keys(*range(1, generation + 1)), DICE, record)
+        record = encrypt_bucket_record(changed, keys(*range(1, generation + 1)), DICE, record)
         last[generation] = changed
-    assert reseal_bucket(record, "documents", keys(generations[-1]), DICE) == b""
+    assert reencrypt_bucket_record(record, "documents", keys(generations[-1]), DICE) == b""
     for generation, changed in last.items():
-        assert open_bucket(record, "documents", keys(generation)) == changed
-        assert open_bucket(record, "documents", keys(*last)) == last[generations[-1]]
+        assert decrypt_bucket_record(record, "documents", keys(generation)) == changed
+        assert decrypt_bucket_record(record, "documents", keys(*last)) == last[generations[-1]]
 
 
 def test_whoever_has_a_former_key_changes_nothing():
     """A record of his under it is not believed, whatever he adds to it."""
     false = replace(BUCKET, account="999999999999")
     for record in (
-        seal_bucket(false, keys(2), DICE),
-        seal_bucket(false, keys(2), DICE, seal_bucket(false, keys(1), DICE)),
+        encrypt_bucket_record(false, keys(2), DICE),
+        encrypt_bucket_record(false, keys(2), DICE, encrypt_bucket_record(false, keys(1), DICE)),
     ):
         with pytest.raises(SealError):
-            open_bucket(record, "documents", keys(3))
+            decrypt_bucket_record(record, "documents", keys(3))
 
 
 def test_long_policies_push_out_older_forms():
@@ -61,15 +61,15 @@ def test_long_policies_push_out_older_forms():
     record = b""
     for generation in range(1, 6):
         long = replace(BUCKET, policy=str(generation) * 20_000)
-        record = seal_bucket(long, keys(generation), DICE, record)
+        record = encrypt_bucket_record(long, keys(generation), DICE, record)
     assert len(record) < 45_000
-    assert open_bucket(record, "documents", keys(4)).policy[0] == "4"
+    assert decrypt_bucket_record(record, "documents", keys(4)).policy[0] == "4"
     with pytest.raises(SealError):
-        open_bucket(record, "documents", keys(3))
+        decrypt_bucket_record(record, "documents", keys(3))
 
 
 @pytest.mark.parametrize("record", [b"\x03", b"\x02", b"\x02\x90", b"\x02\x92\x92\x02\xc4\x00\x92\x03\xc4\x00"])
 def test_another_form_is_refused(record):
     """An unknown one, an empty one, and one in another order."""
     with pytest.raises((FormatError, SealError)):
-        open_bucket(record, "documents", keys(1, 2, 3))
+        decrypt_bucket_record(record, "documents", keys(1, 2, 3))

@@ -8,9 +8,9 @@ import pytest
 from keystead.core.objects.conditions import (
     CONDITION_KEY_SOURCES,
     ConditionValueSource,
-    find_unknown_keys,
-    require_known_keys,
-    restrict_unknown_keys,
+    fail_closed_on_unsupported_keys,
+    find_unsupported_condition_keys,
+    require_supported_condition_keys,
 )
 from keystead.core.policy.document import PolicyKind, parse_policy
 from keystead.errors import ServiceError
@@ -37,19 +37,21 @@ def test_all_condition_keys_are_documented():
 def test_a_bucket_policy_with_a_key_that_no_request_has_is_refused(key):
     """It would never apply, or always."""
     with pytest.raises(ServiceError, match=key.lower()):
-        require_known_keys(policy(Condition={"StringEquals": {key: "1"}}))
-    require_known_keys(policy(Condition={"StringEquals": {"aws:PrincipalTag/a": "1", "s3:DataAccessPointArn": "1"}}))
+        require_supported_condition_keys(policy(Condition={"StringEquals": {key: "1"}}))
+    require_supported_condition_keys(
+        policy(Condition={"StringEquals": {"aws:PrincipalTag/a": "1", "s3:DataAccessPointArn": "1"}})
+    )
 
 
 def test_keys_of_other_services_are_their_own_matter():
     """In policies of principals, which are for all services."""
     other = policy(Condition={"StringEquals": {"kms:KeySpec": "1", "s3-outposts:authType": "1"}})
-    assert restrict_unknown_keys(other) == other
+    assert fail_closed_on_unsupported_keys(other) == other
 
 
 def test_variables_depend_on_condition_keys_too():
     """In resources and in values, but not in old policies, which have no variables."""
     limits = {"Resource": "arn:aws:s3:::b/${s3:ExistingObjectTag/a}"}
-    assert find_unknown_keys(policy(**limits)) == ("s3:existingobjecttag/a",)
+    assert find_unsupported_condition_keys(policy(**limits)) == ("s3:existingobjecttag/a",)
     old = json.dumps({"Statement": {"Effect": "Deny", "Action": "*", **limits}})
-    assert find_unknown_keys(parse_policy(old, PolicyKind.IDENTITY)) == ()
+    assert find_unsupported_condition_keys(parse_policy(old, PolicyKind.IDENTITY)) == ()

@@ -4,9 +4,9 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 
 from keystead.core.objects.descriptions import (
-    encode_sealed_description,
-    list_empty_metadata,
-    parse_description,
+    encode_authenticated_headers,
+    list_empty_metadata_headers,
+    parse_object_metadata_headers,
     select_persistent_headers,
 )
 
@@ -21,9 +21,9 @@ def test_a_description_comes_back_as_it_was_sealed(headers):
 
     Outer spaces may be lost, and empty headers, which are remembered. Some object stores choose a missing content type.
     """
-    sent = parse_description({name: value.encode().decode("latin-1") for name, value in headers.items()})
+    sent = parse_object_metadata_headers({name: value.encode().decode("latin-1") for name, value in headers.items()})
     returned = {name.title(): value.encode("latin-1").decode().strip(" \t") for name, value in sent.items()}
     returned = {name: value for name, value in returned.items() if value} | {"Cache-Control": "private"}
     returned.setdefault("Content-Type", "text/plain")
-    returned |= dict.fromkeys(list_empty_metadata(sent), "")
-    assert encode_sealed_description(select_persistent_headers(sent)) == encode_sealed_description(returned)
+    returned |= dict.fromkeys(list_empty_metadata_headers(sent), "")
+    assert encode_authenticated_headers(select_persistent_headers(sent)) == encode_authenticated_headers(returned)

@@ -40,7 +40,7 @@ def value_of(header):
     known = {"x-amz-acl": "private", "x-amz-server-side-encryption": "aws:kms", "x-amz-storage-class": "STANDARD_IA"}
     if header.endswith("-directive"):
         return "COPY"
-    return (known | {"x-amz-object-ownership": "BucketOwnerEnforced"}).get(header, "1")
+    return (known | {"x-amz-object-ownership": "BucketOwnerEnforced", "if-none-match": "*"}).get(header, "1")
 
 
 def test_every_header_of_amazon_s3_is_heeded_or_refused():

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 from msgspec import structs
 
-from keystead.core.key_stores.store import BINDING_GRACE_PERIOD_MS, CLOUDHSM_STORE_TYPE, KeyStore, KeyStoreFailure
+from keystead.core.key_stores.store import CLOUDHSM_STORE_TYPE, KEY_CREATION_GRACE_PERIOD_MS, KeyStore, KeyStoreFailure
 from keystead.core.keys.metadata import DAY_MS, DOMAIN_HSM_STORE_ID, BackingKey
 from keystead.core.keys.record import KeyRecord
 from keystead.core.operations.key_store_port import UnconfiguredKeyStoreClient
@@ -336,7 +336,7 @@ def test_a_failed_creation_releases_its_external_key(
 ) -> None:
     """Only after the request must have ended. The key in the HSM is not deleted."""
     service.records.clear()
-    service.clock += BINDING_GRACE_PERIOD_MS - 1
+    service.clock += KEY_CREATION_GRACE_PERIOD_MS - 1
     stores.reconcile()
     assert stores.register.stores[store].keys
     service.clock += 1
@@ -425,7 +425,7 @@ def test_a_key_created_late_is_registered_on_first_use(
     """Reconciliation had reported that it does not exist."""
     written = dict(service.records)
     service.records.clear()
-    service.clock += BINDING_GRACE_PERIOD_MS
+    service.clock += KEY_CREATION_GRACE_PERIOD_MS
     stores.reconcile()
     service.records |= written
     service.encrypt(key)

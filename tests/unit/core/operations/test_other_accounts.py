@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from keystead.core.keys.record import POLICY_ATTACHMENT
-from keystead.core.operations.access.policies import rename_principals
+from keystead.core.operations.access.policies import map_policy_principals
 from keystead.core.operations.authorizer import PolicyAuthorizer
 from keystead.core.operations.table import OPERATIONS
 from keystead.core.policy.document import MAX_POLICY_BYTES
@@ -118,7 +118,7 @@ def test_a_key_policy_cannot_look_up_the_name_behind_a_foreign_unique_id(account
     for written, expected in ((arn, arn), (CAROL_ID, arn if shows_name else CAROL_ID)):
         key_id = service.create(policy=build_policy(written, "kms:*"), bypass_policy_lockout_safety_check=True)
         stored = service.records[key_id].attachments[POLICY_ATTACHMENT].decode()
-        shown = rename_principals({"Policy": stored}, lambda name: {CAROL_ID: arn}.get(name, name))["Policy"]
+        shown = map_policy_principals({"Policy": stored}, lambda name: {CAROL_ID: arn}.get(name, name))["Policy"]
         assert json.loads(stored) == json.loads(build_policy(CAROL_ID, "kms:*"))
         assert json.loads(shown) == json.loads(build_policy(expected, "kms:*"))
 

@@ -10,7 +10,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from keystead.core.operations.authorizer import PolicyAuthorizer
 from keystead.core.protocols.aws_json.shapes import RecipientInfo
 from keystead.identifiers import KeyId
-from keystead.primitives.certificates import read_roots
+from keystead.primitives.certificates import load_root_certificates
 from keystead.primitives.randomness import SystemRandomness
 from keystead.services.security_module.attestation import AttestationVerifier
 from tests.simulators.attestation import IMAGE_DIGEST, Platform, encode_public_key
@@ -24,7 +24,7 @@ PEER = ec.generate_private_key(ec.SECP256R1())
 @pytest.fixture
 def service() -> SimulatedService:
     """A service that trusts the platform and evaluates policies."""
-    attestation = AttestationVerifier(read_roots(PLATFORM.root.pem), SystemRandomness())
+    attestation = AttestationVerifier(load_root_certificates(PLATFORM.root.pem), SystemRandomness())
     return SimulatedService(policies=PolicyAuthorizer(), attestation=attestation)
 
 

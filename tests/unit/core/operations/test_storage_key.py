@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from keystead.core.objects.buckets import DEFAULT_KEY_ALIAS, Bucket
 from keystead.core.objects.key_requests import build_default_key_policy, format_via_service_name
 from keystead.core.operations.authorizer import PolicyAuthorizer
-from keystead.core.protocols.aws_json.extension import CREATE_KEY, CreateNamedKeyRequest
+from keystead.core.protocols.aws_json.extension import CREATE_KEY_OPERATION, CreateNamedKeyRequest
 from keystead.core.protocols.aws_json.shapes import GenerateDataKeyRequest
 from keystead.core.protocols.proof import VIA_SERVICE_CONDITION_KEY, IdentityPolicyClaims
 from tests.simulators.operations import ACCOUNT, REGION, SimulatedService, refused
@@ -28,7 +28,7 @@ def create_service(name: str = DEFAULT_KEY_ALIAS, policy: str = DEFAULT_POLICY) 
     """Return a service in which the storage service has created a key of this name."""
     service = SimulatedService(policies=PolicyAuthorizer())
     request = CreateNamedKeyRequest(key_id=name.removeprefix("alias/"), policy=policy)
-    service.answer(CREATE_KEY, request, replace(service.claims(CREATE_KEY), **FORWARDED))
+    service.answer(CREATE_KEY_OPERATION, request, replace(service.claims(CREATE_KEY_OPERATION), **FORWARDED))
     return service
 
 

@@ -5,7 +5,7 @@ import pytest
 from keystead.core.operations.operation import Operation
 from keystead.core.operations.table import OPERATIONS, find_operation
 from keystead.core.protocols.aws_json.extension import OPERATIONS as MODEL
-from keystead.core.protocols.sigv4.verification import STS
+from keystead.core.protocols.sigv4.verification import STS_SIGNING_NAME
 from keystead.errors import ServiceError
 from tools.render_operations import REFERENCE, render_pages
 
@@ -32,7 +32,7 @@ def test_basic_operations_exist(name: str) -> None:
 
 def test_unknown_operations_are_refused() -> None:
     """Names are case-sensitive, and those of AWS STS are unknown as well."""
-    for name in ("encrypt", "Encrypt ", "", "Shred", STS):
+    for name in ("encrypt", "Encrypt ", "", "Shred", STS_SIGNING_NAME):
         with pytest.raises(ServiceError) as caught:
             find_operation(name)
         assert caught.value.code == "UnknownOperationException"

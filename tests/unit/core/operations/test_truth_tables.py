@@ -72,7 +72,7 @@ class Keys:
             self.sealed.append(self.service.encrypt(self.key))
             self.service.call("RotateKeyOnDemand", key_id=self.key)
         self.sealed.append(self.service.encrypt(self.key))
-        self.service.call(own.END_KEY_MATERIAL, key_id=self.key, key_material_id=self.material("ended"))
+        self.service.call(own.END_KEY_MATERIAL_OPERATION, key_id=self.key, key_material_id=self.material("ended"))
 
     def place(self, version: str) -> int:
         """Return the index of a version."""
@@ -105,20 +105,26 @@ VERSIONS: dict[str, Callable[[Keys, str], dict[str, Any]]] = {
         "ciphertext_blob": keys.sealed[keys.place(version)],
         "destination_key_id": keys.arn,
     },
-    own.DECRYPT_BATCH: lambda keys, version: {
+    own.DECRYPT_BATCH_OPERATION: lambda keys, version: {
         "items": [own.ItemToDecrypt(ciphertext_blob=keys.sealed[keys.place(version)])]
     },
-    own.REKEY: lambda keys, version: {"ciphertext_blob": keys.sealed[keys.place(version)], "new_key_id": keys.arn},
-    own.REKEY_BATCH: lambda keys, version: {
+    own.REKEY_OPERATION: lambda keys, version: {
+        "ciphertext_blob": keys.sealed[keys.place(version)],
+        "new_key_id": keys.arn,
+    },
+    own.REKEY_BATCH_OPERATION: lambda keys, version: {
         "items": [own.ItemToReKey(ciphertext_blob=keys.sealed[keys.place(version)])],
         "new_key_id": keys.arn,
     },
-    own.ENCRYPT: lambda keys, version: {
+    own.ENCRYPT_OPERATION: lambda keys, version: {
         "key_id": keys.arn,
         "plaintext": b"x",
         "key_material_id": keys.material(version),
     },
-    own.END_KEY_MATERIAL: lambda keys, version: {"key_id": keys.arn, "key_material_id": keys.material(version)},
+    own.END_KEY_MATERIAL_OPERATION: lambda keys, version: {
+        "key_id": keys.arn,
+        "key_material_id": keys.material(version),
+    },
 }
 
 
@@ -151,7 +157,7 @@ def test_each_version_with_each_caller(keys: Keys, operation: str, state: str, e
     The older material was used, so it cannot be ended by a request that does not say when.
     """
     caller, version = state.split()
-    if operation == own.END_KEY_MATERIAL:
+    if operation == own.END_KEY_MATERIAL_OPERATION:
         keys.error("root", "Decrypt", ciphertext_blob=keys.sealed[1])
     assert keys.error(caller, operation, **VERSIONS[operation](keys, version)) == expected
 
@@ -167,28 +173,28 @@ SUSPENDED: dict[str, Callable[[Keys], dict[str, Any]]] = {
     "DescribeKey": lambda keys: {"key_id": keys.key},
     "PutKeyPolicy": lambda keys: {"key_id": keys.key, "policy": json.dumps(POLICY)},
     "ScheduleKeyDeletion": lambda keys: {"key_id": keys.key},
-    own.ENCRYPT: lambda keys: {"key_id": keys.key, "plaintext": b"x"},
-    own.ENCRYPT_BATCH: lambda keys: {"key_id": keys.key, "items": [ITEM]},
-    own.REKEY: lambda keys: {"ciphertext_blob": keys.sealed[3], "new_key_id": "alias/new"},
-    own.END_KEY_MATERIAL: lambda keys: {"key_id": keys.key, "key_material_id": keys.material("older")},
-    own.SUSPEND_KEY: lambda keys: {"key_id": keys.key, "public_key": public_key("bob")},
-    own.HAND_OVER_KEY: lambda keys: {"key_id": keys.key},
-    own.CONFIRM_HANDOVER: lambda keys: {"key_id": keys.key, "sealed_key_digest": "0" * 64},
-    own.REINSTATE_KEY: lambda keys: {"key_id": keys.key, "lock_key": bytes(32)},
-    own.DESCRIBE_SUSPENSION: lambda keys: {"key_id": keys.key},
-    own.SHRED_KEY: lambda keys: {"key_id": keys.key},
+    own.ENCRYPT_OPERATION: lambda keys: {"key_id": keys.key, "plaintext": b"x"},
+    own.ENCRYPT_BATCH_OPERATION: lambda keys: {"key_id": keys.key, "items": [ITEM]},
+    own.REKEY_OPERATION: lambda keys: {"ciphertext_blob": keys.sealed[3], "new_key_id": "alias/new"},
+    own.END_KEY_MATERIAL_OPERATION: lambda keys: {"key_id": keys.key, "key_material_id": keys.material("older")},
+    own.SUSPEND_KEY_OPERATION: lambda keys: {"key_id": keys.key, "public_key": public_key("bob")},
+    own.HAND_OVER_KEY_OPERATION: lambda keys: {"key_id": keys.key},
+    own.CONFIRM_HANDOVER_OPERATION: lambda keys: {"key_id": keys.key, "sealed_key_digest": "0" * 64},
+    own.REINSTATE_KEY_OPERATION: lambda keys: {"key_id": keys.key, "lock_key": bytes(32)},
+    own.DESCRIBE_SUSPENSION_OPERATION: lambda keys: {"key_id": keys.key},
+    own.SHRED_KEY_OPERATION: lambda keys: {"key_id": keys.key},
 }
 
 
 def suspend(keys: Keys, state: str) -> None:
     """Bring the key into one of the states of a suspension."""
     if state == "locked":
-        keys.service.call(own.SUSPEND_KEY, key_id=keys.key, public_key=public_key())
+        keys.service.call(own.SUSPEND_KEY_OPERATION, key_id=keys.key, public_key=public_key())
     elif state != "in use":
-        sealed_key = keys.service.call(own.HAND_OVER_KEY, key_id=keys.key).sealed_key
+        sealed_key = keys.service.call(own.HAND_OVER_KEY_OPERATION, key_id=keys.key).sealed_key
         if state == "confirmed":
             digest = sha256(sealed_key).hex()
-            keys.service.call(own.CONFIRM_HANDOVER, key_id=keys.key, sealed_key_digest=digest)
+            keys.service.call(own.CONFIRM_HANDOVER_OPERATION, key_id=keys.key, sealed_key_digest=digest)
 
 
 @pytest.mark.parametrize(

@@ -9,7 +9,7 @@ from keystead.core.policy.budget import Budget
 from keystead.core.policy.compiled import CompiledPolicy
 from keystead.core.policy.decision import Allow, MatchedGrant
 from keystead.core.policy.document import PolicyKind
-from keystead.core.policy.evaluation import AttachedPolicies, evaluate, evaluate_retirement
+from keystead.core.policy.evaluation import AttachedPolicies, evaluate, evaluate_grant_retirement
 from keystead.core.policy.grants import (
     GRANTABLE_OPERATIONS,
     ContextConstraint,
@@ -212,7 +212,7 @@ def retires(one: Grant, caller: Principal, *identity: CompiledPolicy) -> str:
     """Return the decision on retiring a grant that ``ACCOUNT`` issued."""
     asked = request(caller, "kms:RetireGrant")
     return describe_decision(
-        evaluate_retirement(asked, match_retiring_principal(one, caller, ACCOUNT), identity, Budget())
+        evaluate_grant_retirement(asked, match_retiring_principal(one, caller, ACCOUNT), identity, Budget())
     )
 
 

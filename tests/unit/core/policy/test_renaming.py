@@ -2,7 +2,7 @@
 
 import json
 
-from keystead.core.policy.named_principals import rename_in_policy
+from keystead.core.policy.named_principals import rename_principals_in_policy
 from tests.unit.core.policy.world import (
     ALICE_ARN,
     ALICE_ID,
@@ -35,19 +35,19 @@ def test_principals_are_renamed_in_both_directions() -> None:
         statement("Deny", NotPrincipal={"Service": "logs.amazonaws.com", "AWS": ROLE_ARN}),
         statement(),
     )
-    kept = rename_in_policy(written, to_id)
+    kept = rename_principals_in_policy(written, to_id)
     assert kept == written.replace(ALICE_ARN, ALICE_ID).replace(ROLE_ARN, ROLE_ID)
-    assert rename_in_policy(kept, to_arn) == written
+    assert rename_principals_in_policy(kept, to_arn) == written
 
 
 def test_other_elements_are_not_renamed() -> None:
     """Conditions on ARNs, Sids, and white space."""
     condition = {"ArnEquals": {"aws:PrincipalArn": [ALICE_ARN]}}
     written = json.dumps({"Statement": statement(Sid="AWS", Resource=ALICE_ARN, Condition=condition)}, indent=3)
-    assert rename_in_policy(written, to_id) == written
+    assert rename_principals_in_policy(written, to_id) == written
 
 
 def test_escaped_names_are_renamed() -> None:
     """JSON escapes make no difference."""
     written = format_policy(statement(Principal={"AWS": ALICE_ARN})).replace("AWS", "\\u0041WS").replace("/", "\\/")
-    assert json.loads(rename_in_policy(written, to_id))["Statement"][0]["Principal"] == {"AWS": ALICE_ID}
+    assert json.loads(rename_principals_in_policy(written, to_id))["Statement"][0]["Principal"] == {"AWS": ALICE_ID}

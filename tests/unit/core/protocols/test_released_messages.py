@@ -13,8 +13,8 @@ SENT = json.loads(max(RELEASES.glob("*/messages.json")).read_text())
 DECODERS: dict[str, Callable[[bytes], object]] = {
     "calls": messages.decode_call,
     "replies": messages.decode_reply,
-    "work": work.decode_work,
-    "outcomes": work.decode_outcomes,
+    "work": work.decode_request_frame,
+    "outcomes": work.decode_response_frame,
 }
 
 

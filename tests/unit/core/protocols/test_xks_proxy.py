@@ -7,7 +7,7 @@ from keystead.core.protocols.xks_proxy import (
     RequestMetadata,
     XksEncryptRequest,
     XksEncryptResponse,
-    extract_outer_layer,
+    extract_outer_ciphertext,
 )
 from keystead.primitives.digest import sha256
 
@@ -31,8 +31,8 @@ def answered(ciphertext: bytes) -> XksEncryptResponse:
 
 def test_a_ciphertext_of_another_length_than_its_plaintext_is_refused() -> None:
     """AES-GCM keeps the length, so the proxy used something else."""
-    assert extract_outer_layer(ASKED, answered(b"outer")).ciphertext == b"outer"
+    assert extract_outer_ciphertext(ASKED, answered(b"outer")).ciphertext == b"outer"
     for other in (b"oute", b"outer "):
         with pytest.raises(KeyStoreError) as caught:
-            extract_outer_layer(ASKED, answered(other))
+            extract_outer_ciphertext(ASKED, answered(other))
         assert caught.value.codes is KeyStoreFailure.UNREADABLE.value

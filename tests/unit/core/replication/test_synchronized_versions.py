@@ -3,7 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
-from keystead.core.keys.metadata import PENDING_VERSION
+from keystead.core.keys.metadata import PENDING_VERSION_NUMBER
 from keystead.core.keys.record import VerifiedKeyRecord
 from keystead.core.keys.vault import PlaintextMaterial
 from keystead.core.keys.versions import build_key_version
@@ -30,9 +30,9 @@ def key(service: SimulatedService) -> VerifiedKeyRecord:
 @pytest.fixture
 def waiting(service: SimulatedService, key: VerifiedKeyRecord) -> VerifiedKeyRecord:
     """The same key with pending material for its second version."""
-    new = service.vault.generate_token(key.metadata, PENDING_VERSION)
+    new = service.vault.generate_key_token(key.metadata, PENDING_VERSION_NUMBER)
     metadata = replace(key.metadata, pending=build_key_version(new, 7, "ON_DEMAND"))
-    return replace(key, metadata=metadata, tokens={**key.tokens, PENDING_VERSION: new.change.token})
+    return replace(key, metadata=metadata, tokens={**key.tokens, PENDING_VERSION_NUMBER: new.change.token})
 
 
 def told(key: VerifiedKeyRecord, *materials: bytes, waits: bytes = b"") -> MultiRegionSharedProperties:
@@ -40,7 +40,7 @@ def told(key: VerifiedKeyRecord, *materials: bytes, waits: bytes = b"") -> Multi
     known = get_shared_properties(key.metadata)
     assert known is not None
     versions = [replace(known.versions[0], number=number, material_id=one) for number, one in enumerate(materials, 1)]
-    pending = replace(known.versions[0], number=PENDING_VERSION, material_id=waits) if waits else None
+    pending = replace(known.versions[0], number=PENDING_VERSION_NUMBER, material_id=waits) if waits else None
     return replace(known, versions=tuple(versions), pending=pending)
 
 
@@ -57,7 +57,7 @@ def test_pending_material_becomes_the_version_of_the_primary(
     first, second = waiting.metadata.newest_version, waiting.metadata.pending
     assert second is not None
     received = synchronize_versions(service.vault, waiting, told(waiting, first.material_id, second.material_id), {})
-    assert ([one.version for one in received.tokens], received.removed) == ([2], (PENDING_VERSION,))
+    assert ([one.version for one in received.tokens], received.removed) == ([2], (PENDING_VERSION_NUMBER,))
     assert [one.material_id for one in received.fields["versions"]] == [first.material_id, second.material_id]
     assert received.fields["pending"] is None
     other = sent(service, waiting)
@@ -74,12 +74,12 @@ def test_pending_material_stays_until_the_primary_changes_it(
     same = synchronize_versions(service.vault, waiting, told(waiting, known, waits=waits.material_id), {})
     assert (same.tokens, same.removed, same.fields["pending"]) == ((), (), waits)
     none = synchronize_versions(service.vault, waiting, told(waiting, known), {})
-    assert (none.tokens, none.removed, none.fields["pending"]) == ((), (PENDING_VERSION,), None)
+    assert (none.tokens, none.removed, none.fields["pending"]) == ((), (PENDING_VERSION_NUMBER,), None)
     other = sent(service, waiting)
     replaced = synchronize_versions(
-        service.vault, waiting, told(waiting, known, waits=other.id), {PENDING_VERSION: other}
+        service.vault, waiting, told(waiting, known, waits=other.id), {PENDING_VERSION_NUMBER: other}
     )
-    assert ([one.version for one in replaced.tokens], replaced.removed) == ([PENDING_VERSION], ())
+    assert ([one.version for one in replaced.tokens], replaced.removed) == ([PENDING_VERSION_NUMBER], ())
     assert replaced.fields["pending"].material_id == other.id
 
 
@@ -95,7 +95,7 @@ def test_material_to_be_imported_here_is_listed_without_a_token(
     assert second is not None
     lacking = replace(waiting, metadata=replace(waiting.metadata, pending=replace(second, removed_from=bytes(16))))
     received = synchronize_versions(service.vault, lacking, told(waiting, first.material_id, second.material_id), {})
-    assert (received.tokens, received.removed) == ((), (PENDING_VERSION,))
+    assert (received.tokens, received.removed) == ((), (PENDING_VERSION_NUMBER,))
     assert [one.has_material for one in received.fields["versions"]] == [True, False]
 
 

@@ -9,7 +9,7 @@ import pytest
 
 from keystead.core.audit import archiving
 from keystead.core.audit.reading import AuditEntry, TrailReader
-from keystead.core.metrics import AUDIT_TRAIL_MISSING_PARTS
+from keystead.core.metrics import UNARCHIVED_AUDIT_FILES_METRIC
 from keystead.errors import TrailBroken
 from keystead.host.system import HostDisk
 from keystead.services.archiver.archiver import (
@@ -19,7 +19,7 @@ from keystead.services.archiver.archiver import (
     AuditFileCleanup,
     EventDelivery,
 )
-from keystead.services.archiver.archives import DirectoryArchive, format_part_name
+from keystead.services.archiver.archives import DirectoryArchive, format_audit_file_name
 from tests.simulators.archived_module import ADDRESS, ARCHIVER, RETENTION_DAYS, ArchivedModule
 from tests.simulators.loop import simulate
 from tests.simulators.simulated_host import MemoryDisk, SeededRandomness
@@ -118,7 +118,7 @@ def test_finished_parts_are_copied_to_every_archive(world: World) -> None:
     world.update()
     for folder in (0, 1):
         (files,) = world.archived(folder).values()
-        assert [file.name for file in files] == [format_part_name(part) for part in (1, 2, 3)]
+        assert [file.name for file in files] == [format_audit_file_name(part) for part in (1, 2, 3)]
         assert uses(files) == [1, 2, 3, 4, 5, 6]
     world.module.wait()
     world.update()
@@ -206,8 +206,8 @@ def test_a_damaged_part_is_kept_and_those_after_it_begin_another_trail(world: Wo
         world.restart()
     archived = world.archived()
     assert {name: [file.name for file in files] for name, files in archived.items()} == {
-        "trail": [format_part_name(1), format_part_name(2)],
-        "trail-2": [format_part_name(3)],
+        "trail": [format_audit_file_name(1), format_audit_file_name(2)],
+        "trail-2": [format_audit_file_name(3)],
     }
     assert archived["trail"][1].read_bytes() == changed
     world.module.wait()
@@ -223,7 +223,7 @@ def test_an_interrupted_beginning_is_continued(world: World) -> None:
     """The folder of a trail may exist without any part."""
     folder = world.folders[0] / world.module.host.module.identity.id.hex()
     folder.mkdir()
-    (folder / f"{format_part_name(1)}.new").touch()
+    (folder / f"{format_audit_file_name(1)}.new").touch()
     world.update(world.copies[0])
     assert list(world.archived()) == ["trail"]
     assert world.log.events == []
@@ -339,7 +339,7 @@ def test_destinations_do_not_wait_for_each_other(world: World) -> None:
         assert uses(world.archived(1)["trail"]) == [1, 2, 3, 4, 5, 6]
         names = [archive.name for archive in world.archives] + [world.collector.name]
         assert list(archiver.collect_samples()) == [
-            AUDIT_TRAIL_MISSING_PARTS.sample(count, name) for name, count in zip(names, (3, 0, 3), strict=True)
+            UNARCHIVED_AUDIT_FILES_METRIC.sample(count, name) for name, count in zip(names, (3, 0, 3), strict=True)
         ]
         world.module.is_down = True
         await asyncio.sleep(20)

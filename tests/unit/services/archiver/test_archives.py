@@ -151,7 +151,7 @@ def test_parts_are_stored_once(archive: Archive) -> None:
     with pytest.raises(TrailBroken, match="a different audit file 1"):
         archive.store(ONE, 1, b"other")
     assert (archive.read(ONE, 1), archive.read(ONE, 1, 2)) == (b"one", b"on")
-    assert [archive.has_part(ONE, part) for part in (1, 2)] == [True, False]
+    assert [archive.has_audit_file(ONE, part) for part in (1, 2)] == [True, False]
 
 
 def test_trails_and_parts_are_listed_in_order(archive: Archive) -> None:
@@ -161,8 +161,8 @@ def test_trails_and_parts_are_listed_in_order(archive: Archive) -> None:
     for part in (12, 2, 100, 11, 3):
         archive.store(ONE, part, b"")
     assert archive.list_trails() == [ONE, f"{ONE}-2", f"{ONE}-10", "a" * 32, "f" * 32]
-    assert archive.list_parts(ONE) == [1, 2, 3, 11, 12, 100]
-    assert archive.list_parts(ONE, 11) == [11, 12, 100]
+    assert archive.list_audit_file_numbers(ONE) == [1, 2, 3, 11, 12, 100]
+    assert archive.list_audit_file_numbers(ONE, 11) == [11, 12, 100]
     assert choose_next_trail_name(ModuleId(bytes.fromhex(ONE)), archive.list_trails()) == f"{ONE}-11"
     assert choose_next_trail_name(ModuleId(bytes(16)), archive.list_trails()) == "0" * 32
 
@@ -176,7 +176,7 @@ def unmount(archive: Archive) -> None:
     "call",
     [
         lambda one: one.list_trails(),
-        lambda one: one.has_part(ONE, 1),
+        lambda one: one.has_audit_file(ONE, 1),
         lambda one: one.read(ONE, 1),
         lambda one: one.store(ONE, 1, b"one"),
     ],

@@ -4,7 +4,7 @@ from types import SimpleNamespace
 from typing import Any
 
 from keystead.core.domain.state import Permission
-from keystead.core.identities.entry_fields import stamp_new_version
+from keystead.core.identities.entry_fields import record_change_in_history
 from keystead.core.identities.principals import Identity, add_access_key, remove_access_key
 from keystead.errors import ConflictError, PeerUnavailable
 from keystead.identifiers import AccountId
@@ -13,7 +13,7 @@ from keystead.persistence.shared_store import IDENTITY_STORE_NAME
 from keystead.services.authentication.credentials import CredentialStore
 from keystead.services.authentication.handover import IdentityStorePeerHandler
 from keystead.services.authentication.server import ClientConnection
-from keystead.services.authentication.sharing import StoreSynchronizer, update_key_state
+from keystead.services.authentication.sharing import StoreSynchronizer, update_store_keys
 from keystead.transport.clients.identity_store_client import IdentityStoreClient
 from keystead.transport.modules.session_keeper import OperatorIdentity
 from tests.simulators.parties import person
@@ -136,7 +136,7 @@ class Host:
         """Start the service on what is on the disk."""
         self.credentials = CredentialStore(self.disk, SEEDED_RANDOMNESS)
         self.credentials.file.publish = self._publish
-        self.credentials.set_finalizer(self._add_to_history)
+        self.credentials.set_before_write_hook(self._add_to_history)
         self.sharing = StoreSynchronizer(self.credentials, self.disk, self.problems.append, self.merges.append)
         nobody: Any = None
         handover = IdentityStorePeerHandler(
@@ -155,7 +155,7 @@ class Host:
         """Add a version, as commands do from format level 4 on."""
         if not self.database.has_histories:
             return stored
-        return stamp_new_version(self.credentials.current, stored, self.identity.operator, DEFAULT_TIME_MS)
+        return record_change_in_history(self.credentials.current, stored, self.identity.operator, DEFAULT_TIME_MS)
 
     def _publish(self, sealed, generation):
         """Store a change in the database first, as commands do."""
@@ -184,7 +184,7 @@ class Host:
     def follow(self, domain=None, renewed=None, now=DEFAULT_TIME_MS):
         """Follow the newest state of the domain, or an older one; return whether the keys were replaced."""
         own = self.identity.operator
-        return update_key_state(self.credentials, own, (domain or self.domain).state, renewed or {}, now)
+        return update_store_keys(self.credentials, own, (domain or self.domain).state, renewed or {}, now)
 
     def register_ben(self):
         """Give a user an access key; return its id."""

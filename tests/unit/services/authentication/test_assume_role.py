@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from keystead.core.identities.managed_policies import ManagedPolicy, PolicyVersion
 from keystead.core.identities.principals import (
     Identity,
-    PrincipalNames,
+    PrincipalNameIndex,
     add_access_key,
     find_identity,
     remove_access_key,
@@ -85,7 +85,7 @@ class Service:
         """Register a role with this trust policy."""
         register = tuple(one for one in self.credentials.identities if one.arn != arn)
         written = json.dumps({"Version": "2012-10-17", "Statement": statements}) if statements else ""
-        trust = prepare_trust_policy(written, PrincipalNames(register))
+        trust = prepare_trust_policy(written, PrincipalNameIndex(register))
         unique_id = f"AROA{arn[-6:].upper().replace('/', 'A'):A>16}"
         self.credentials.replace_identities((*register, Identity(arn, unique_id, trust=trust, **members)))
 
@@ -169,7 +169,7 @@ def test_a_role_that_a_command_has_just_registered_can_be_taken(service):
     for trusted in (user("eve"), user("alice")):
         service.role(APP, statement(trusted))
         service.take(service.keys[trusted], APP)
-    assert serving.without_secrets.identities[-1].arn == APP
+    assert serving.store_without_secrets.identities[-1].arn == APP
 
 
 def test_conditions_of_a_trust_policy_hold(service):

@@ -16,9 +16,9 @@ from keystead.core.identities.session import StsSession
 from keystead.core.protocols.authentication import AuthenticatedVerdict, AuthenticationRequest, DenialVerdict
 from keystead.core.protocols.proof import (
     CONNECTION_CONDITION_KEYS,
+    AuthenticationProofIssuer,
     Claims,
     IdentityPolicyClaims,
-    ProofIssuer,
     read_unverified_claims,
     verify_proof,
 )
@@ -27,7 +27,7 @@ from keystead.host.system import HostClock
 from keystead.identifiers import AccountId, OperatorId, Region
 from keystead.primitives.digest import Mac
 from keystead.primitives.randomness import SystemRandomness
-from keystead.services.authentication.authenticator import UNAVAILABLE_VERDICT, Authenticator, Voucher
+from keystead.services.authentication.authenticator import UNAVAILABLE_VERDICT, AuthenticationProofKey, Authenticator
 from keystead.services.authentication.credentials import CredentialStore
 from tests.simulators.front_end import split_headers
 from tests.simulators.simulated_host import MemoryDisk, SeededRandomness
@@ -70,9 +70,9 @@ def signed(
     )
 
 
-def vouchers() -> dict[str, Voucher]:
+def vouchers() -> dict[str, AuthenticationProofKey]:
     """Return the voucher of one region, with a known proof key."""
-    return {REGION: Voucher(ProofIssuer(PROOF_KEY), b"the operator key token", 3)}
+    return {REGION: AuthenticationProofKey(AuthenticationProofIssuer(PROOF_KEY), b"the operator key token", 3)}
 
 
 def test_whoever_has_the_connection_decides_only_some_condition_keys() -> None:
@@ -121,7 +121,9 @@ def test_a_request_that_concerns_another_region_is_proven_there_too() -> None:
     request, now = signed(credentials, "TrentService.ReplicateKey")
     request = replace(request, other_region="us-west-2")
     assert authenticator.authenticate(request, FRONT_END, vouchers(), now) == UNAVAILABLE_VERDICT
-    both = vouchers() | {"us-west-2": Voucher(ProofIssuer(bytes(32)), b"the token of that region", 4)}
+    both = vouchers() | {
+        "us-west-2": AuthenticationProofKey(AuthenticationProofIssuer(bytes(32)), b"the token of that region", 4)
+    }
     verdict = authenticator.authenticate(request, FRONT_END, both, now)
     assert isinstance(verdict, AuthenticatedVerdict)
     assert (verdict.voucher, verdict.region) == (4, "us-west-2")
@@ -222,7 +224,7 @@ def test_a_proof_is_made_with_the_voucher_of_the_region_that_was_signed_for() ->
     """A voucher of another region is never used; without one of its own, a region is unavailable."""
     authenticator, credentials = authenticator_of()
     request, now = signed(credentials)
-    other = Voucher(ProofIssuer(bytes(32)), b"of another region", 0)
+    other = AuthenticationProofKey(AuthenticationProofIssuer(bytes(32)), b"of another region", 0)
     verdict = authenticator.authenticate(request, FRONT_END, {Region("eu-west-1"): other, **vouchers()}, now)
     assert isinstance(verdict, AuthenticatedVerdict)
     assert verdict.voucher == 3

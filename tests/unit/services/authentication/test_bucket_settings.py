@@ -119,7 +119,7 @@ def test_before_the_upgrade_is_finished_records_keep_the_released_format(service
     )
     assert service.refused("DELETE", "/bucket?ownershipControls=") == "InvalidRequest"
     change(service, "PUT", "encryption", format_encryption(SSEAlgorithm="aws:kms", KMSMasterKeyID="alias/mine"))
-    key, sealed = service.credentials.without_identities.bucket_keys[0].secret, service.record[1:]
+    key, sealed = service.credentials.store_without_identities.bucket_keys[0].secret, service.record[1:]
     fields = msgspec.msgpack.decode(
         unseal(key, Label.BUCKET, sealed[:NONCE_BYTES], sealed[NONCE_BYTES:], b"\x01bucket")
     )

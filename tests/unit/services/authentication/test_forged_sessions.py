@@ -47,7 +47,7 @@ def test_a_signing_key_belongs_to_a_secret_and_not_to_an_access_key_id():
 
 def test_a_session_cannot_claim_the_id_of_a_long_term_access_key():
     store = service_of(version="now")
-    former = store.without_identities.session_keys
+    former = store.store_without_identities.session_keys
     store.replace_keys(SealingKeyPurpose, DEFAULT_TIME_MS)
     root_key, _ = store.create_root(ACCOUNT)
     forged = replace(session_of(ALICE, DEFAULT_TIME_MS), key=AccessKey(root_key, b"chosen by the forger"))
@@ -110,6 +110,6 @@ def test_reinstating_an_older_store_revives_no_session(service, removed):
     role = find_identity(store.identities, roles.APP)
     without_role = tuple(identity for identity in store.identities if identity != role)
     store.replace_identities(without_role if removed == "role" else remove_access_key(store.identities, alice[0]))
-    store.reinstate(older, 0, DEFAULT_TIME_MS + 1_000)
+    store.restore_old_version(older, 0, DEFAULT_TIME_MS + 1_000)
     assert not is_accepted(service, session)
     assert is_accepted(service, service.take(alice, roles.APP, now=DEFAULT_TIME_MS + 1_000))

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from keystead.core.identities.history import MAX_HISTORY_ITEMS
 from keystead.core.identities.principals import Identity, add_access_key
 from keystead.core.identities.store import SealingKeyPurpose
-from keystead.core.objects.buckets import Bucket, open_bucket, reseal_bucket, seal_bucket
+from keystead.core.objects.buckets import Bucket, decrypt_bucket_record, encrypt_bucket_record, reencrypt_bucket_record
 from keystead.errors import ConflictError, SealError
 from keystead.identifiers import Region
 from tests.effort import choose_repetitions, fresh_seed
@@ -93,21 +93,21 @@ def test_keys_that_both_sides_replaced_are_merged_into_new_ones():
         hosts, lambda: first.credentials.replace_keys(SealingKeyPurpose, DEFAULT_TIME_MS, revoke_sessions=True)
     )
     second.credentials.replace_keys(SealingKeyPurpose, DEFAULT_TIME_MS)
-    sides = [host.credentials.without_identities for host in (first, second)]
+    sides = [host.credentials.store_without_identities for host in (first, second)]
     file_keys = {bytes(host.credentials.file.key.view) for host in (first, second)}
     bucket = Bucket(name="photos", account=ACCOUNT, region=Region("eu-central-1"), created=DEFAULT_TIME_MS)
-    records = [seal_bucket(bucket, side.bucket_keys, SEEDED_RANDOMNESS) for side in sides]
+    records = [encrypt_bucket_record(bucket, side.bucket_keys, SEEDED_RANDOMNESS) for side in sides]
     settle(hosts)
-    merged = first.credentials.without_identities
+    merged = first.credentials.store_without_identities
     assert bytes(first.credentials.file.key.view) not in file_keys
     assert not {key.secret for key in merged.session_keys} & {key.secret for key in sides[1].session_keys}
     for record, side in zip(records, sides, strict=True):
         assert side.key_store_keys[0].secret in [key.secret for key in merged.key_store_keys[1:]]
-        assert open_bucket(record, "photos", merged.bucket_keys) == bucket
-        resealed = reseal_bucket(record, "photos", merged.bucket_keys, SEEDED_RANDOMNESS)
-        assert open_bucket(resealed, "photos", merged.bucket_keys[:1]) == bucket
+        assert decrypt_bucket_record(record, "photos", merged.bucket_keys) == bucket
+        resealed = reencrypt_bucket_record(record, "photos", merged.bucket_keys, SEEDED_RANDOMNESS)
+        assert decrypt_bucket_record(resealed, "photos", merged.bucket_keys[:1]) == bucket
         with pytest.raises(SealError):
-            open_bucket(resealed, "photos", (replace(side.bucket_keys[0], generation=3),))
+            decrypt_bucket_record(resealed, "photos", (replace(side.bucket_keys[0], generation=3),))
 
 
 def test_reinstating_goes_back_on_all_hosts():
@@ -116,7 +116,7 @@ def test_reinstating_goes_back_on_all_hosts():
     older = first.credentials.current
     first.revoke(hosts.key)
     settle(hosts)
-    second.credentials.reinstate(older, 0, DEFAULT_TIME_MS)
+    second.credentials.restore_old_version(older, 0, DEFAULT_TIME_MS)
     settle(hosts)
     assert hosts.knowing() == ["a", "b", "c"]
 

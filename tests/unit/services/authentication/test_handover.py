@@ -155,7 +155,7 @@ async def _asked_as_before(joining):
     challenge = authentication.decode_message_to_peer_service(received.pop())
     signature = identity.key.sign_ed25519(Label.REGISTER_KEY_REQUEST, challenge.nonce + recipient.public)
     channel.send(
-        authentication.encode(authentication.SealingKeyRequest(identity.operator, recipient.public, signature))
+        authentication.encode(authentication.IdentityStoreKeyRequest(identity.operator, recipient.public, signature))
     )
     if not received:
         return None

@@ -14,7 +14,7 @@ from botocore.model import OperationModel, Shape
 
 from keystead.core.identities.operations.table import OPERATIONS
 from keystead.core.identities.principals import Identity, add_access_key, put_identity
-from keystead.core.protocols.aws_query.decoding import IAM, MAX_BODY_BYTES
+from keystead.core.protocols.aws_query.decoding import IAM_SERVICE_NAME, MAX_BODY_BYTES
 from keystead.identifiers import AccountId, root_arn
 from tests.simulators.identity_clients import ACCOUNT, IdentityClients
 
@@ -107,7 +107,7 @@ class World:
             getattr(client or self.iam, xform_name(operation.name))(**given)
         except ClientError as error:
             return str(error.response["Error"]["Code"])
-        if OPERATIONS[IAM, operation.name].mutates:
+        if OPERATIONS[IAM_SERVICE_NAME, operation.name].mutates:
             self.clients.credentials.store(self._kept)
         return ""
 
@@ -134,7 +134,7 @@ def world(shared: World) -> World:
 def operations(world: World) -> Iterator[OperationModel]:
     """Yield the models of all operations."""
     for service, name in OPERATIONS:
-        if service == IAM:
+        if service == IAM_SERVICE_NAME:
             yield world.iam.meta.service_model.operation_model(name)
 
 

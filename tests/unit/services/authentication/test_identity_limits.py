@@ -105,7 +105,7 @@ def test_a_long_response_counts_as_many_requests() -> None:
     bill = request_quotas.QuotaCharge(limiter)
     for _ in range(2):
         bill.admit("iam", "account", mutates=False, is_root=False)
-    bill.charge_response(99 * request_quotas.RESPONSE_BYTES_PER_REQUEST)
+    bill.charge_response(99 * request_quotas.RESPONSE_BYTES_PER_QUOTA_UNIT)
     assert count_admitted(limiter, request_quotas.IAM_READS_QUOTA, ("account", False)) == 400
 
 
@@ -116,7 +116,7 @@ def test_a_change_counts_in_proportion_to_the_store_and_a_read_does_not(monkeypa
     iam.create_user(UserName="large")
     statement = {"Effect": "Allow", "Action": "s3:*", "Resource": f"arn:aws:s3:::{'x' * 1_000}"}
     iam.put_user_policy(UserName="large", PolicyName="large", PolicyDocument=json.dumps({"Statement": statement}))
-    monkeypatch.setattr(request_quotas, "STORE_BYTES_PER_CHANGE", 1_000)
+    monkeypatch.setattr(request_quotas, "STORE_BYTES_PER_QUOTA_UNIT", 1_000)
     rates.update({request_quotas.IAM_CHANGES_QUOTA: 0.4, request_quotas.IAM_READS_QUOTA: 0.4})  # bursts of four
     tags = [{"Key": "a", "Value": "b"}]
     assert [try_call(iam.tag_user, UserName="large", Tags=tags) for _ in range(3)] == ["", "", "Throttling"]
@@ -126,11 +126,11 @@ def test_a_change_counts_in_proportion_to_the_store_and_a_read_does_not(monkeypa
 def test_refusals_in_the_trail_are_short_and_few() -> None:
     clients = IdentityClients(limiter=RequestLimiter({request_quotas.AUDITED_DENIALS_QUOTA: ONE_REQUEST}, lambda: 0.0))
     nobody, other = clients.user("nobody"), clients.user("other")
-    size, count = clients.log.usage().size, len(read_audit_trail(clients.log)[1])
+    size, count = clients.log.get_disk_usage().size, len(read_audit_trail(clients.log)[1])
     arn = f"arn:aws:iam::{ACCOUNT}:policy/{'x' * 2000}"
     assert [try_call(nobody.get_policy, PolicyArn=arn) for _ in range(3)] == ["AccessDenied", *["Throttling"] * 2]
     assert len(read_audit_trail(clients.log)[1]) == count + 1
-    assert clients.log.usage().size - size < 1200
+    assert clients.log.get_disk_usage().size - size < 1200
     assert try_call(other.get_policy, PolicyArn=arn) == "AccessDenied"
 
 
@@ -138,15 +138,15 @@ def test_a_caller_who_has_filled_the_trail_can_be_revoked() -> None:
     clients = IdentityClients()
     culprit, root = clients.user("culprit"), clients.client("iam")
     (key,) = root.list_access_keys(UserName="culprit")["AccessKeyMetadata"]
-    log, usage = clients.log, clients.log.usage()
+    log, usage = clients.log, clients.log.get_disk_usage()
 
     def leave_free(size: float) -> None:
-        log.usage = lambda: usage._replace(free=int(size))
+        log.get_disk_usage = lambda: usage._replace(free=int(size))
 
     leave_free(REVOCATION_RESERVE_BYTES - 1)
     assert try_call(culprit.list_users) == try_call(root.create_user, UserName="new") == "ServiceUnavailable"
     assert try_call(culprit.delete_user, UserName="culprit") == "ServiceUnavailable"
-    assert log.usage().size == usage.size == sum(map(len, log.files.values()))
+    assert log.get_disk_usage().size == usage.size == sum(map(len, log.files.values()))
     root.update_access_key(UserName="culprit", AccessKeyId=key["AccessKeyId"], Status="Inactive")
     leave_free(REVOCATION_RESERVE_BYTES / 2 - 1)
     assert try_call(root.delete_access_key, UserName="culprit", AccessKeyId=key["AccessKeyId"]) == "ServiceUnavailable"

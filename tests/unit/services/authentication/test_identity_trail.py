@@ -14,7 +14,7 @@ from keystead.core.audit.reading import AuditEntry
 from keystead.core.identities.store import SealingKeyPurpose
 from keystead.errors import NotWrittenDown
 from keystead.primitives.digest import sha256
-from keystead.services.authentication.audit_trail import ChangeRecorder, TrailQueue
+from keystead.services.authentication.audit_trail import AuditEventQueue, ChangeRecorder
 from keystead.services.authentication.changes import lock_for_change
 from tests.simulators.identity_clients import ACCOUNT, IdentityClients
 from tests.simulators.identity_trail import AUDIT_EVENT, make_memory_trail, read_audit_trail
@@ -175,7 +175,7 @@ class CountingLog(MemoryLog):
 def test_acts_at_the_same_time_are_written_together() -> None:
     """And if that fails, each one knows."""
     log = CountingLog()
-    queue = TrailQueue(make_memory_trail(log))
+    queue = AuditEventQueue(make_memory_trail(log))
 
     async def record(count: int) -> list[Any]:
         acts = [queue.record(replace(AUDIT_EVENT, id=bytes((number,) * 16))) for number in range(count)]

@@ -8,10 +8,10 @@ import pytest
 from keystead.core.domain.state import Permission
 from keystead.core.protocols import authentication
 from keystead.core.protocols.authentication import AuthenticatedVerdict, DenialVerdict, KmipRequest
-from keystead.core.protocols.aws_json.kmip import GET_KMIP_OBJECT
-from keystead.core.protocols.proof import ProofIssuer, read_unverified_claims
+from keystead.core.protocols.aws_json.kmip import GET_KMIP_OBJECT_OPERATION
+from keystead.core.protocols.proof import AuthenticationProofIssuer, read_unverified_claims
 from keystead.identifiers import AccountId, OperatorId, PrincipalArn, Region
-from keystead.services.authentication.authenticator import Authenticator, Voucher
+from keystead.services.authentication.authenticator import AuthenticationProofKey, Authenticator
 from keystead.services.authentication.snapshot import AccessKeyHolder
 from tests.simulators.simulated_host import SeededRandomness
 from tests.unit.services.authentication.test_identity_requests import Connection
@@ -26,23 +26,23 @@ def authenticate(fingerprint: bytes, action: str) -> AuthenticatedVerdict | Deni
     authenticator = Authenticator(credentials, frozenset({REGION}), SeededRandomness(1, "a"))
     request = KmipRequest(fingerprint, REGION, action, b"d" * 32, "192.0.2.7")
     return authenticator.authenticate_kmip_client(
-        request, AUDIENCE, {REGION: Voucher(ProofIssuer(bytes(32)), b"", 0)}, 1
+        request, AUDIENCE, {REGION: AuthenticationProofKey(AuthenticationProofIssuer(bytes(32)), b"", 0)}, 1
     )
 
 
 def test_the_proof_for_a_certificate_is_marked() -> None:
     """Modules recognize it by ``kms:ViaService``."""
-    verdict = authenticate(FINGERPRINT, GET_KMIP_OBJECT)
+    verdict = authenticate(FINGERPRINT, GET_KMIP_OBJECT_OPERATION)
     assert isinstance(verdict, AuthenticatedVerdict)
     claims = read_unverified_claims(verdict.proof)
-    assert (claims.principal, claims.action, claims.body) == (HOLDER.principal, GET_KMIP_OBJECT, b"d" * 32)
+    assert (claims.principal, claims.action, claims.body) == (HOLDER.principal, GET_KMIP_OBJECT_OPERATION, b"d" * 32)
     assert claims.context == {"aws:securetransport": "true", "aws:sourceip": "192.0.2.7", "kms:viaservice": "kmip"}
 
 
 @pytest.mark.parametrize(
     ("fingerprint", "action", "code"),
     [
-        (bytes(32), GET_KMIP_OBJECT, "UnrecognizedClientException"),
+        (bytes(32), GET_KMIP_OBJECT_OPERATION, "UnrecognizedClientException"),
         (FINGERPRINT, "TrentService.Decrypt", "UnknownOperationException"),
         (FINGERPRINT, "Keystead.ShredKey", "UnknownOperationException"),
     ],
@@ -63,7 +63,7 @@ def test_other_certificates_and_operations_get_no_proof(fingerprint: bytes, acti
         (Permission.SERVE, authentication.ClientCertificatesRequest()),
         (Permission.KMIP, authentication.AuthenticationBatch(1, ())),
         (Permission.KMIP, authentication.StorageBatch(1, ())),
-        (Permission.KMIP, authentication.ResealRecordsRequest(1, ())),
+        (Permission.KMIP, authentication.ResealBucketRecordsRequest(1, ())),
     ],
     ids=lambda value: getattr(value, "name", type(value).__name__),
 )

@@ -121,4 +121,4 @@ def test_a_service_behind_the_domain_removes_nobody():
     behind = Domain(first.person, second.person)
     assert behind.version < hosts.domain.version
     assert not first.follow(behind)
-    assert third.identity.operator in first.credentials.without_identities.holders.operators
+    assert third.identity.operator in first.credentials.store_without_identities.holders.operators

@@ -149,7 +149,7 @@ def test_a_batch_with_a_new_access_key_waits_for_the_store_and_keeps_its_turn():
     old, now = signed(Credentials(*service.root))
     new, _ = signed(Credentials(*service.command.create_root(ACCOUNT)))
     state = SimpleNamespace(find_operator=lambda _id: front_end.operator)
-    vouching = SimpleNamespace(get_vouchers=vouchers, get_tokens=tuple)
+    vouching = SimpleNamespace(get_proof_keys=vouchers, get_tokens=tuple)
     parts = [service.authenticator, None, vouching, lambda: state, None, SimpleNamespace(now=lambda: now), DICE]
     connection = ClientConnection(*parts)
 

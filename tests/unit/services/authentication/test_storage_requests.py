@@ -13,18 +13,18 @@ from msgspec.structs import replace
 
 from keystead.core.format_level import MAX_SUPPORTED_FORMAT_LEVEL
 from keystead.core.identities.principals import Identity, add_access_key, put_identity
-from keystead.core.objects.buckets import open_bucket
+from keystead.core.objects.buckets import decrypt_bucket_record
 from keystead.core.objects.data_keys import StoredDataKey
 from keystead.core.objects.documents import encode_document
 from keystead.core.protocols.authentication import AllowVerdict, DenialVerdict, StorageRequest
-from keystead.core.protocols.proof import ProofIssuer, verify_proof
+from keystead.core.protocols.proof import AuthenticationProofIssuer, verify_proof
 from keystead.core.protocols.sigv4.canonical import derive_signing_key
 from keystead.core.protocols.sigv4.s3 import SignedChunks, extract_expected_region
 from keystead.core.tokens.ciphertext_blob import CiphertextBlob
 from keystead.errors import ServiceError
 from keystead.identifiers import AccountId, KeyId, OperatorId
 from keystead.primitives.digest import Mac
-from keystead.services.authentication.authenticator import SignatureVerifier, Voucher
+from keystead.services.authentication.authenticator import AuthenticationProofKey, SignatureVerifier
 from keystead.services.authentication.credentials import CredentialStore
 from keystead.services.authentication.storage_requests import StorageAuthorizer
 from tests.simulators.simulated_host import MemoryDisk, SeededRandomness
@@ -33,7 +33,7 @@ OWNER, STRANGER = AccountId("111111111111"), AccountId("222222222222")
 REGION = "us-east-1"
 STORAGE = OperatorId(b"storage service!")
 PROOF_KEY = bytes(range(32))
-VOUCHERS = {REGION: Voucher(ProofIssuer(PROOF_KEY), b"token", 0)}
+VOUCHERS = {REGION: AuthenticationProofKey(AuthenticationProofIssuer(PROOF_KEY), b"token", 0)}
 _BLOB = CiphertextBlob(KeyId("0123abcd-0123-4567-89ab-0123456789ab"), 1, bytes(16), bytes(80)).encode()
 ATTRIBUTES = "x-amz-object-attributes"
 DATA_KEY = StoredDataKey(version=1, has_parts=False, region=REGION, account=AccountId("333333333333"), encrypted=_BLOB)
@@ -51,7 +51,7 @@ class Service:
         self.authorizer = StorageAuthorizer(
             self.credentials,
             SignatureVerifier(self.credentials),
-            lambda: self.credentials.without_identities.bucket_keys,
+            lambda: self.credentials.store_without_identities.bucket_keys,
             [REGION, "eu-west-1"],
             randomness,
             format_level=lambda: self.level,
@@ -359,7 +359,7 @@ def test_a_bucket_is_in_the_region_that_is_judged(service):
     made = service.permitted("PUT", "/new", body=body, record=b"")
     assert (
         made.content
-        == open_bucket(made.record, "new", service.credentials.without_identities.bucket_keys).region
+        == decrypt_bucket_record(made.record, "new", service.credentials.store_without_identities.bucket_keys).region
         == "eu-west-1"
     )
     here = {"StringEquals": {"aws:RequestedRegion": REGION}}

@@ -15,7 +15,7 @@ from keystead.core.protocols.authentication import AuthenticationRequest, Identi
 from keystead.errors import NotWrittenDown, PeerUnavailable
 from keystead.host.system import HostClock
 from keystead.primitives.digest import sha256
-from keystead.services.authentication.audit_trail import IdentityTrail
+from keystead.services.authentication.audit_trail import IdentityAuditTrail
 from keystead.services.authentication.store_codec import StoreCodec, encode_store
 from tests.simulators.identity_clients import ACCOUNT, IdentityClients
 from tests.simulators.identity_trail import read_audit_trail
@@ -354,7 +354,7 @@ def test_a_rejection_is_the_same_if_the_audit_trail_is_full(world: World, monkey
     def fail(*_: object) -> None:
         raise NotWrittenDown("the disk is full")
 
-    monkeypatch.setattr(IdentityTrail, "record", fail)
+    monkeypatch.setattr(IdentityAuditTrail, "record", fail)
     assert world.refused(token(sub="stranger"))[0] == "AccessDenied"
 
 

@@ -7,7 +7,7 @@ import pytest
 from keystead.core.domain import domain_token
 from keystead.core.domain.change_request import AbandonToken, AddDomainKey, RemoveMember
 from keystead.core.domain.installation import InstallationStage, SubmissionDecision
-from keystead.core.protocols.coordination import InstallTokenRequest, sign_submission
+from keystead.core.protocols.coordination import InstallTokenRequest, sign_install_token_request
 from keystead.errors import InstallationDenied, StateMismatch
 from keystead.transport.clients.coordinator_client import abandon_installation
 from tests.simulators.coordination import CoordinationWorld, run_coordination_scenario
@@ -272,7 +272,7 @@ def _rival(world: CoordinationWorld) -> InstallTokenRequest:
     """Return a token of version 1 that no module has."""
     other = ModuleDomain(1, seed=77).found()
     token = other.propose(AddDomainKey())
-    return sign_submission(token, world.domain.operators["officer"].id, world.domain.keys["officer"])
+    return sign_install_token_request(token, world.domain.operators["officer"].id, world.domain.keys["officer"])
 
 
 def test_a_backup_from_the_middle_of_an_installation_is_completed() -> None:

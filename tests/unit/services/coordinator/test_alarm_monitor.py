@@ -36,7 +36,7 @@ class Notified:
         self.notices: list[TamperNotice] = []
         self.measured: list[tuple[str, int]] = []
 
-    def set_altered_count(self, member: str, refused: int) -> None:
+    def set_tamper_rejection_count(self, member: str, refused: int) -> None:
         """Record the number."""
         self.measured.append((member, refused))
 

@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from keystead.core.domain.change_request import AddDomainKey, DamagedKey, DiscardDamagedKeys, DomainChange
-from keystead.core.keys.record import KeyChange, KeyRecord, KeyTransaction, TokenChange
+from keystead.core.keys.record import KeyChange, KeyRecord, KeyTokenChange, KeyTransaction
 from keystead.core.protocols.coordination import RotationAction
 from keystead.errors import StateMismatch
 from keystead.identifiers import KeyId, key_arn
@@ -40,7 +40,7 @@ class Damaged:
         key = self.front.create()
         whole, newest = self.front.records[key], self.world.state.newest_key_id
         record = KeyRecord(spoilt(whole.head), whole.tokens, {}) if head else replace(whole, tokens={1: b"damaged"})
-        tokens = tuple([TokenChange(number, newest, token) for number, token in record.tokens.items()])
+        tokens = tuple([KeyTokenChange(number, newest, token) for number, token in record.tokens.items()])
         change = KeyChange(key, ACCOUNT, REGION, b"", record.head, newest, tokens, record.attachments)
         await self.world.keys.apply(KeyTransaction((change,)))
         return key

@@ -13,7 +13,7 @@ from keystead.core.domain.change_request import AddDomainKey, AddOperator
 from keystead.core.domain.state import Operator, Permission
 from keystead.core.format_level import MAX_SUPPORTED_FORMAT_LEVEL, NONCE_RANDOM_BYTES, build_nonce_with_level
 from keystead.core.ports import Buffer
-from keystead.core.protocols.coordination import AbandonInstallationRequest, sign_submission
+from keystead.core.protocols.coordination import AbandonInstallationRequest, sign_install_token_request
 from keystead.core.protocols.module_session import messages
 from keystead.errors import FormatError, FormatLevelError, NeedsHigherLevel, ProcessesTooOld
 from keystead.primitives.openssh import dearmor
@@ -222,7 +222,9 @@ def test_links_wait_for_the_level() -> None:
         domain = upgrade.world.domain
         link = Operator.from_public_key("host-b", domain.keys["carrier"].public, frozenset({Permission.LINK}))
         with pytest.raises(NeedsHigherLevel, match="'link' or 'identify' permission"):
-            await upgrade.levels.require_readable(AbandonInstallationRequest(domain.approved(AddOperator(link))))
+            await upgrade.levels.require_format_level_for_request(
+                AbandonInstallationRequest(domain.approved(AddOperator(link)))
+            )
 
     upgrading(scenario)
 
@@ -235,18 +237,18 @@ def test_signatures_that_earlier_versions_do_not_verify_wait_for_the_level(tmp_p
         key = tmp_path / "key"
         key.touch(0o600)
         key.write_bytes(domain.keys["officer"].dump())
-        approved = change_request.APPROVED_CODEC.decode(domain.approved(AddDomainKey()))
-        unusual = change_request.APPROVED_CODEC.encode(over_sha256(approved, key))
+        approved = change_request.APPROVED_REQUEST_CODEC.decode(domain.approved(AddDomainKey()))
+        unusual = change_request.APPROVED_REQUEST_CODEC.encode(over_sha256(approved, key))
         made = domain.hosts[0].call(messages.Propose(unusual))
-        assert isinstance(made, messages.TokenResponse), made
-        submission = sign_submission(made.token, domain.operators["officer"].id, domain.keys["officer"])
+        assert isinstance(made, messages.DomainTokenResponse), made
+        submission = sign_install_token_request(made.token, domain.operators["officer"].id, domain.keys["officer"])
         for request in (submission, AbandonInstallationRequest(unusual)):
             with pytest.raises(NeedsHigherLevel, match="SHA-256"):
-                await upgrade.levels.require_readable(request)
-        await upgrade.levels.require_readable(upgrade.world.request())
+                await upgrade.levels.require_format_level_for_request(request)
+        await upgrade.levels.require_format_level_for_request(upgrade.world.request())
         with pytest.raises(FormatError):
-            await upgrade.levels.require_readable(AbandonInstallationRequest(b""))
+            await upgrade.levels.require_format_level_for_request(AbandonInstallationRequest(b""))
         upgrade.stored.now = 2
-        await upgrade.levels.require_readable(submission)
+        await upgrade.levels.require_format_level_for_request(submission)
 
     upgrading(scenario)

@@ -3,7 +3,7 @@
 import asyncio
 
 from keystead.core.domain.change_request import AbandonToken, AddDomainKey
-from keystead.core.protocols.module_session.messages import PromiseResponse, PromiseSuccessor
+from keystead.core.protocols.module_session.messages import InstallPromiseResponse, PromiseSuccessor
 from keystead.primitives.digest import sha256
 from keystead.transport.clients.coordinator_client import abandon_installation
 from tests.simulators.coordination import CoordinationWorld, run_coordination_scenario
@@ -16,7 +16,7 @@ def hidden(world: CoordinationWorld, *numbers: int) -> bytes:
     """Return a token that these modules promised, and that exists nowhere else."""
     token = world.domain.propose(AddDomainKey())
     for number in numbers:
-        assert isinstance(world.hosts[number].call(PromiseSuccessor(token)), PromiseResponse)
+        assert isinstance(world.hosts[number].call(PromiseSuccessor(token)), InstallPromiseResponse)
     return token
 
 

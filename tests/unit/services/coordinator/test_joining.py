@@ -35,7 +35,7 @@ async def with_newcomers(world: CoordinationWorld, count: int) -> tuple[list[Mod
     coordinator = await world.start_coordinator()
     await world.install(world.request())
     await world.until(lambda: world.versions == [1] * len(world.hosts))
-    assert not any(newcomer.module.in_service for newcomer in newcomers)
+    assert not any(newcomer.module.is_in_service for newcomer in newcomers)
     return newcomers, coordinator
 
 
@@ -52,12 +52,12 @@ def test_a_new_module_serves_once_the_change_is_installed() -> None:
         newcomer, _ = await with_newcomer(world)
         before = len(world.steps)
         await world.install(world.request(AddMember(newcomer.member)))
-        assert newcomer.module.in_service
+        assert newcomer.module.is_in_service
         assert tuple(world.steps[before:]) == STEPS
         assert "module_troubled" not in [event for event, _ in world.events]
         world.modules["module-3"].kill()
         await world.start_module(2)
-        assert newcomer.module.in_service
+        assert newcomer.module.is_in_service
         await world.install(world.request())
         assert (
             newcomer.module.membership.installed_domain.keys.keys()
@@ -76,13 +76,13 @@ def test_all_modules_of_a_new_host_get_the_domain_keys(*, is_killed: bool) -> No
         link = person("host-b", Permission.LINK).operator
         adding = world.request(AddHost(first.member, (link,), (second.member,)))
         asking = asyncio.ensure_future(world.install(adding))
-        await world.until(lambda: first.module.in_service or second.module.in_service)
+        await world.until(lambda: first.module.is_in_service or second.module.is_in_service)
         if is_killed:
             coordinator.kill()
             await asyncio.wait([asking])
             asking.exception()
             await world.start_coordinator()
-        await world.until(lambda: first.module.in_service and second.module.in_service)
+        await world.until(lambda: first.module.is_in_service and second.module.is_in_service)
         held = [host.module.membership.installed_domain.keys.keys() for host in world.hosts]
         assert held == [held[0]] * 4
 
@@ -105,7 +105,7 @@ def test_a_killed_coordinator_continues_the_hand_over(step: int, moment: str) ->
         world.fatal = None
         await world.start_coordinator()
         assert (await world.install(request)).version == 2
-        assert newcomer.module.in_service
+        assert newcomer.module.is_in_service
 
     run_coordination_scenario(scenario)
 
@@ -122,10 +122,10 @@ def test_a_module_joins_although_the_database_is_lost(step: int) -> None:
         asking.cancel()
         world.fatal = None
         world.tokens = MemoryTokenRepository()
-        world.documents.withdraw()
+        world.documents.remove_pending_token()
         await world.start_coordinator()
         await world.until(lambda: 2 in world.published)
-        assert newcomer.module.in_service
+        assert newcomer.module.is_in_service
         await world.install(world.request())
 
     run_coordination_scenario(scenario)
@@ -146,7 +146,7 @@ def test_a_killed_module_continues_the_hand_over(step: int, victim: int) -> None
         await asyncio.sleep(3)
         await world.start_module(victim)
         assert (await asking).version == 2
-        assert newcomer.module.in_service
+        assert newcomer.module.is_in_service
 
     run_coordination_scenario(scenario)
 
@@ -167,7 +167,7 @@ def test_a_new_module_waits_for_a_member_with_the_keys() -> None:
         for number in (0, 1):
             await world.start_module(number)
         await asking
-        assert newcomer.module.in_service
+        assert newcomer.module.is_in_service
 
     run_coordination_scenario(scenario)
 
@@ -182,7 +182,7 @@ def test_a_new_module_with_keys_is_not_waited_for() -> None:
         world.modules["module-2"].kill()
         await asyncio.sleep(1)
         assert await world.quiet()
-        assert newcomer.module.in_service
+        assert newcomer.module.is_in_service
         assert [one.name for one in (await world.status()).modules if one.waited_for] == ["module-2"]
         await world.start_module(1)
         await asking
@@ -195,7 +195,7 @@ def test_invalid_keys_from_one_member_do_not_block_the_change() -> None:
 
     async def scenario(world: CoordinationWorld) -> None:
         newcomer, _ = await with_newcomer(world)
-        world.hosts[0].module.membership.export_random_key = lambda statement: bytes(len(statement))  # type: ignore[method-assign]
+        world.hosts[0].module.membership.export_token_key = lambda statement: bytes(len(statement))  # type: ignore[method-assign]
         asking = asyncio.ensure_future(world.install(world.request(AddMember(newcomer.member))))
         await world.until(lambda: "set stage SPREADING" in world.steps[-1:])
         world.modules["module-2"].kill()
@@ -203,6 +203,6 @@ def test_invalid_keys_from_one_member_do_not_block_the_change() -> None:
         assert newcomer.module.membership.installed_domain.keys == {}
         await world.start_module(1)
         await asking
-        assert newcomer.module.in_service
+        assert newcomer.module.is_in_service
 
     run_coordination_scenario(scenario)

@@ -26,7 +26,7 @@ def test_metrics_say_what_is_installed_and_who_is_waited_for() -> None:
     metrics = DomainMetrics()
     assert not measured(metrics)
     metrics.observe(STATUS, find_delay(STATUS, 1, 0))
-    metrics.set_altered_count("module-1", 2)
+    metrics.set_tamper_rejection_count("module-1", 2)
     assert measured(metrics) == {
         ("keystead_domain_version",): 3,
         ("keystead_installation_version",): 4,

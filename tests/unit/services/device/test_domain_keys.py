@@ -9,20 +9,20 @@ import msgspec
 import pkcs11
 import pytest
 
-from keystead.core.domain.change_request import AddDomainKey, AddMember, RemoveMember, RenewHolder
+from keystead.core.domain.change_request import AddDomainKey, AddMember, RemoveMember, RenewSealingKey
 from keystead.core.domain.offer import CODEC as OFFERS
-from keystead.core.domain.offer import sign_offer
+from keystead.core.domain.offer import sign_proposed_sealing_key
 from keystead.core.domain.state import MemberRole, RootSecretStorageKind
 from keystead.core.keys.record import KeyRecord, apply_key_change
 from keystead.core.protocols import device
-from keystead.core.protocols.aws_json.extension import HAND_OVER_KEY, REKEY, SUSPEND_KEY
+from keystead.core.protocols.aws_json.extension import HAND_OVER_KEY_OPERATION, REKEY_OPERATION, SUSPEND_KEY_OPERATION
 from keystead.core.protocols.module_session import messages
-from keystead.core.protocols.module_session.work import encode_work, pack_requests_into_frame
+from keystead.core.protocols.module_session.work import encode_request_frame, pack_requests_into_frame
 from keystead.errors import DeviceUnavailable, NotExportable, NotInDevice, PeerUnavailable, SealError, StateMismatch
 from keystead.identifiers import AccountId, KeyId, root_arn
 from keystead.primitives.labels import Label
 from keystead.primitives.sealing import derive
-from keystead.primitives.wrapping import wrap_for_device
+from keystead.primitives.wrapping import wrap_key_for_hsm
 from keystead.services.security_module.vault import hsm_keys
 from tests.simulators.copied_domain import SECRET_PLAINTEXT, CopiedDomain
 from tests.simulators.devices import DeviceDomain, DeviceHost
@@ -92,7 +92,7 @@ def test_devices_derive_what_modules_derive(domain: DeviceDomain) -> None:
     host = domain.at(0)
     inside = host.module.identity.device
     assert inside is not None
-    wrapped = inside.unwrap(wrap_for_device(inside.public_key, key), "key")
+    wrapped = inside.unwrap(wrap_key_for_hsm(inside.public_key, key), "key")
     for size in (32, 64):
         ours, theirs = bytearray(size), bytearray(size)
         derive(key, Label.SELF_TEST, b"context", ours)
@@ -108,7 +108,7 @@ def test_a_module_with_a_device_joins_one_without_and_replaces_it(hsm: Unreliabl
     key = front_end.create()
     newcomer = DeviceHost("module-2", domain, 7)
     join(domain, newcomer)
-    assert newcomer.module.in_service
+    assert newcomer.module.is_in_service
     domain.change(AddDomainKey())
     refused = newcomer.call(messages.Propose(domain.approved(AddDomainKey())))
     assert isinstance(refused, messages.ErrorResponse)
@@ -143,7 +143,7 @@ def join(domain: DeviceDomain, newcomer: DeviceHost) -> None:
     joined = newcomer.call(messages.Ingest(domain.tokens[-1], domain.promised[-1]))
     assert isinstance(joined, messages.InstallationResponse)
     exported = domain.hosts[0].call(messages.ExportRandomKey(joined.statement))
-    assert isinstance(exported, messages.ExportedRandomKey), exported
+    assert isinstance(exported, messages.ExportedTokenKeyResponse), exported
     assert isinstance(newcomer.call(messages.ImportRandomKey(exported.sealed)), messages.InstallationResponse)
     domain.hosts.append(newcomer)
 
@@ -151,7 +151,7 @@ def join(domain: DeviceDomain, newcomer: DeviceHost) -> None:
 def test_a_device_gives_domain_keys_to_devices(domain: DeviceDomain) -> None:
     """Of a module that joins later."""
     join(domain, DeviceHost("module-3", domain, 9))
-    assert domain.hosts[2].module.in_service
+    assert domain.hosts[2].module.is_in_service
     domain.change(AddDomainKey())
 
 
@@ -165,10 +165,10 @@ def test_a_module_that_was_taken_over_cannot_export_domain_keys(domain: DeviceDo
     assert isinstance(stranger.to_exception(), NotExportable)
     identity = host.module.identity
     own_key = identity.sealing.public + bytes(384)
-    offer = sign_offer(
+    offer = sign_proposed_sealing_key(
         domain.state.domain, domain.hash, b"", 1, own_key, RootSecretStorageKind.PKCS11, identity.id, identity.signing
     )
-    answer = host.call(messages.Propose(domain.approved(RenewHolder(OFFERS.encode(offer)))))
+    answer = host.call(messages.Propose(domain.approved(RenewSealingKey(OFFERS.encode(offer)))))
     assert isinstance(answer, messages.ErrorResponse)
     assert "must keep the RSA key of the member's HSM" in answer.detail
 
@@ -188,8 +188,8 @@ def test_a_wrapped_key_of_another_device_is_refused(domain: DeviceDomain) -> Non
     assert one is not None
     assert other is not None
     with pytest.raises(SealError):
-        one.unwrap(wrap_for_device(other.public_key, bytes(32)), "key").compute_hmac(b"")
-    assert one.unwrap(wrap_for_device(one.public_key, bytes(32)), "key").compute_hmac(b"")
+        one.unwrap(wrap_key_for_hsm(other.public_key, bytes(32)), "key").compute_hmac(b"")
+    assert one.unwrap(wrap_key_for_hsm(one.public_key, bytes(32)), "key").compute_hmac(b"")
 
 
 def test_without_its_device_a_module_leaves_the_service_and_returns(domain: DeviceDomain, hsm: UnreliableHsm) -> None:
@@ -202,13 +202,13 @@ def test_without_its_device_a_module_leaves_the_service_and_returns(domain: Devi
     with pytest.raises(AssertionError):
         front_end.submit(item)
     assert "MechanismInvalid" in module.device_problem
-    assert not module.in_service
+    assert not module.is_in_service
     with pytest.raises(DeviceUnavailable):
         module.require_in_service()
     module.probe_device()
-    assert not module.in_service
+    assert not module.is_in_service
     module.probe_device()
-    assert module.in_service
+    assert module.is_in_service
     front_end.peer = front_end.connect(0)
     assert front_end.submit(item)[0].code == ""
 
@@ -221,7 +221,7 @@ def test_a_busy_or_restarted_device_is_not_noticed(domain: DeviceDomain, hsm: Un
         front_end.create()
     domain.at(0).device.close()
     front_end.create()
-    assert domain.hosts[0].module.in_service
+    assert domain.hosts[0].module.is_in_service
 
 
 def test_closed_domain_keys_leave_the_device(domain: DeviceDomain) -> None:
@@ -285,7 +285,7 @@ def test_customers_keys_can_be_in_devices_alone(domain: DeviceDomain, hsm: Unrel
             answer = FrontEnd(domain, number).answer("Decrypt", {"CiphertextBlob": ciphertext}, record)
             assert answer["Plaintext"] == "AAAA"
             domain.at(number).device.close()
-        assert host.module.in_service
+        assert host.module.is_in_service
         assert FrontEnd(domain, number).answer("Encrypt", asked, record)
         assert key in labels(hsm.library, host.name)
 
@@ -315,7 +315,9 @@ def test_data_of_a_key_in_devices_moves_to_a_new_one_there(domain: DeviceDomain)
     allowed = {"Effect": "Allow", "Principal": "*", "Action": ["kms:*", "keystead:ReKey"], "Resource": "*"}
     old = front_end.create(**IN_HSMS, Policy=json.dumps({"Statement": allowed}))
     sealed = front_end.answer("Encrypt", {"KeyId": old, "Plaintext": "AAAA"}, front_end.records[old])["CiphertextBlob"]
-    moved = front_end.answer(REKEY, {"CiphertextBlob": sealed, "NewKeyId": "alias/new"}, front_end.records[old])
+    moved = front_end.answer(
+        REKEY_OPERATION, {"CiphertextBlob": sealed, "NewKeyId": "alias/new"}, front_end.records[old]
+    )
     record, reader = front_end.records[moved["NewKeyId"].rpartition("/")[2]], FrontEnd(domain, 1)
     assert reader.answer("Decrypt", {"CiphertextBlob": moved["CiphertextBlob"]}, record)["Plaintext"] == "AAAA"
     described = reader.answer("DescribeKey", {"KeyId": moved["NewKeyId"]}, record)["KeyMetadata"]
@@ -360,10 +362,10 @@ def test_a_module_that_joins_gets_customers_keys_with_the_next_rotation(domain: 
     work = pack_requests_into_frame(
         [(newcomer.item("Encrypt", body, front_end.records[key]), newcomer.voucher.operator_key_token)]
     )
-    refused = newcomer.peer.exchange(newcomer.peer.connection.seal(encode_work(work)))
+    refused = newcomer.peer.exchange(newcomer.peer.connection.seal(encode_request_frame(work)))
     assert isinstance(refused, messages.ErrorResponse)
     assert isinstance(refused.to_exception(), NotInDevice)
-    assert domain.hosts[2].module.in_service
+    assert domain.hosts[2].module.is_in_service
     domain.change(AddDomainKey())
     assert FrontEnd(domain, 2).single("Encrypt", body, rewrap(domain, front_end, key)).code == ""
 
@@ -373,7 +375,7 @@ def test_keys_in_devices_are_what_they_are(domain: DeviceDomain) -> None:
     front_end = FrontEnd(domain)
     key = front_end.create(**IN_HSMS, Policy=SHREDDABLE_POLICY)
     public = base64.b64encode(bytes(400)).decode()
-    for operation, members in ((SUSPEND_KEY, {"PublicKey": public}), (HAND_OVER_KEY, {})):
+    for operation, members in ((SUSPEND_KEY_OPERATION, {"PublicKey": public}), (HAND_OVER_KEY_OPERATION, {})):
         outcome = front_end.single(operation, json.dumps({"KeyId": key, **members}).encode(), front_end.records[key])
         assert outcome.code == "UnsupportedOperationException", operation
 

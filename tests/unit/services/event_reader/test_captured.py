@@ -9,18 +9,18 @@ from msgspec import json
 from msgspec.structs import replace
 
 from keystead.core.audit.blocks import ACCOUNT_RECORDS_CODEC, EMPTY_ACCOUNT_CHAIN_END, AccountRecords
-from keystead.core.audit.event_pages import MAX_STATEMENT_AGE_MS
-from keystead.core.operations.access.events import EventsPermitResponse
+from keystead.core.audit.event_pages import MAX_SIGNED_CHAIN_HEAD_AGE_MS
+from keystead.core.operations.access.events import EventAuthorizationResponse
 from keystead.core.protocols.event_lookup import (
-    PERMIT_CODEC,
+    LOOKUP_AUTHORIZATION_CODEC,
     RESPONSE_CODEC,
-    STATEMENT_CODEC,
+    SIGNED_CHAIN_HEAD_CODEC,
     UNBOUNDED_END_MS,
-    EventLookupPermit,
-    EventPage,
+    AuditTrailEvents,
+    EventLookupAuthorization,
+    EventPageRequest,
     EventQuery,
-    SignedAccountChainHead,
-    TrailEvents,
+    SignedAuditChainHead,
 )
 from keystead.core.protocols.proof import PROOF_LIFETIME_MS
 from keystead.core.request_ids import derive_event_id
@@ -32,7 +32,7 @@ from keystead.transport.clients.event_reader_client import EventReaderClient
 from tests.simulators.event_lookup import ACCOUNT, READER_ADDRESS, SECOND_ACCOUNT, EventLookupHost
 from tests.simulators.parties import module
 
-Tamper = Callable[[TrailEvents], TrailEvents]
+Tamper = Callable[[AuditTrailEvents], AuditTrailEvents]
 
 
 @pytest.fixture
@@ -55,15 +55,15 @@ def permit(lookup: EventLookupHost) -> bytes:
 
 def permitted(executed: ExecutedRequest) -> bytes:
     """Return the permit in a module's answer."""
-    return json.decode(executed.outcome.body, type=EventsPermitResponse).permit
+    return json.decode(executed.outcome.body, type=EventAuthorizationResponse).permit
 
 
-def read(lookup: EventLookupHost, permit: bytes) -> tuple[TrailEvents, ...]:
+def read(lookup: EventLookupHost, permit: bytes) -> tuple[AuditTrailEvents, ...]:
     """Return what the event reader answers to whoever has a permit."""
     return RESPONSE_CODEC.decode(asyncio.run(lookup.reader.handle_request(permit)))
 
 
-def uses(found: tuple[TrailEvents, ...]) -> list[AccountRecords]:
+def uses(found: tuple[AuditTrailEvents, ...]) -> list[AccountRecords]:
     """Return everything that an answer has."""
     return [ACCOUNT_RECORDS_CODEC.decode(encoded) for trail in found for encoded in trail.uses]
 
@@ -79,20 +79,24 @@ def forged(lookup: EventLookupHost) -> dict[str, tuple[type[Refusal], bytes]]:
     """Return what a captured front end could show in place of a permit for another account."""
     own, host = permit(lookup), lookup.hosts["module-1"].module.identity
     now = lookup.domain.clock.now()
-    page, stranger = EventPage(EventQuery(SECOND_ACCOUNT, 0, UNBOUNDED_END_MS), "", 50), module("stranger")
-    statement = STATEMENT_CODEC.encode(
-        SignedAccountChainHead(host.id, now + 1000, SECOND_ACCOUNT, EMPTY_ACCOUNT_CHAIN_END, 0),
+    page, stranger = EventPageRequest(EventQuery(SECOND_ACCOUNT, 0, UNBOUNDED_END_MS), "", 50), module("stranger")
+    statement = SIGNED_CHAIN_HEAD_CODEC.encode(
+        SignedAuditChainHead(host.id, now + 1000, SECOND_ACCOUNT, EMPTY_ACCOUNT_CHAIN_END, 0),
         host.signing.sign_ed25519,
     )
     return {
         "altered": (SignatureError, own.replace(ACCOUNT.encode(), SECOND_ACCOUNT.encode())),
         "signed by a stranger": (
             NotAMember,
-            PERMIT_CODEC.encode(EventLookupPermit(stranger.id, now + 1000, page), stranger.signing.sign_ed25519),
+            LOOKUP_AUTHORIZATION_CODEC.encode(
+                EventLookupAuthorization(stranger.id, now + 1000, page), stranger.signing.sign_ed25519
+            ),
         ),
         "signed by a stranger in the name of a module": (
             SignatureError,
-            PERMIT_CODEC.encode(EventLookupPermit(host.id, now + 1000, page), stranger.signing.sign_ed25519),
+            LOOKUP_AUTHORIZATION_CODEC.encode(
+                EventLookupAuthorization(host.id, now + 1000, page), stranger.signing.sign_ed25519
+            ),
         ),
         "a module's signature of something else": (FormatError, statement),
         "nothing": (FormatError, b""),
@@ -136,7 +140,7 @@ def without(place: int) -> Tamper:
     return lambda one: replace(one, uses=one.uses[:place] + one.uses[place + 1 :])
 
 
-def changed(one: TrailEvents) -> TrailEvents:
+def changed(one: AuditTrailEvents) -> AuditTrailEvents:
     """Replace who used a key in the newest event."""
     if not one.uses:
         return one
@@ -170,12 +174,16 @@ def test_a_reader_that_leaves_events_out_is_noticed(lookup: EventLookupHost, lie
 def test_a_reader_cannot_say_where_a_trail_ends(lookup: EventLookupHost) -> None:
     """To hide the newest events, he would have to sign for the module."""
 
-    def shortened(one: TrailEvents) -> TrailEvents:
+    def shortened(one: AuditTrailEvents) -> AuditTrailEvents:
         if not one.uses:
             return one
-        said = replace(STATEMENT_CODEC.decode(one.statement), end=ACCOUNT_RECORDS_CODEC.decode(one.uses[0]).before)
+        said = replace(
+            SIGNED_CHAIN_HEAD_CODEC.decode(one.statement), end=ACCOUNT_RECORDS_CODEC.decode(one.uses[0]).before
+        )
         return replace(
-            one, statement=STATEMENT_CODEC.encode(said, module("reader").signing.sign_ed25519), uses=one.uses[1:]
+            one,
+            statement=SIGNED_CHAIN_HEAD_CODEC.encode(said, module("reader").signing.sign_ed25519),
+            uses=one.uses[1:],
         )
 
     lookup.tamper = shortened
@@ -186,7 +194,7 @@ def test_a_reader_cannot_say_where_a_trail_ends(lookup: EventLookupHost) -> None
 class Inventing(EventReaderClient):
     """The event readers of two hosts, of which the first is captured."""
 
-    async def fetch_events(self, permit: bytes) -> list[TrailEvents]:
+    async def fetch_events(self, permit: bytes) -> list[AuditTrailEvents]:
         """Return events of the other host that never happened, too."""
         found = await super().fetch_events(permit)
         return [*[replace(changed(one), statement=b"", until=UNBOUNDED_END_MS) for one in found], *found]
@@ -207,9 +215,9 @@ def test_a_reader_cannot_invent_events_of_another_host(lookup: EventLookupHost) 
 def test_a_reader_cannot_keep_customers_reading(lookup: EventLookupHost) -> None:
     """Each page with an attribute goes back, too, although nothing proves that it has all events."""
     asked = {"LookupAttributes": [{"AttributeKey": "EventName", "AttributeValue": "Encrypt"}], "MaxResults": 2}
-    pages: list[TrailEvents] = []
+    pages: list[AuditTrailEvents] = []
 
-    def repeat(one: TrailEvents) -> TrailEvents:
+    def repeat(one: AuditTrailEvents) -> AuditTrailEvents:
         pages.append(one)
         return next(page for page in pages if page.module == one.module)
 
@@ -224,7 +232,7 @@ def test_an_old_statement_shows_its_age(lookup: EventLookupHost) -> None:
     """A reader that hides what came since can only pretend that the answer is old."""
     statements: dict[ModuleId, bytes] = {}
 
-    def note(one: TrailEvents) -> TrailEvents:
+    def note(one: AuditTrailEvents) -> AuditTrailEvents:
         statements[one.module] = one.statement
         return one
 
@@ -234,5 +242,5 @@ def test_an_old_statement_shows_its_age(lookup: EventLookupHost) -> None:
     lookup.tamper = lambda one: replace(one, statement=statements[one.module], uses=one.uses[2:])
     answer = lookup.look_up()
     assert answer["CompleteUntil"] == before["CompleteUntil"] < lookup.domain.clock.time / 1000
-    lookup.domain.clock.time += MAX_STATEMENT_AGE_MS
+    lookup.domain.clock.time += MAX_SIGNED_CHAIN_HEAD_AGE_MS
     assert len(lookup.look_up()["ModulesAway"]) == 2

@@ -12,8 +12,8 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from keystead.core.operations.access.events import EventsPermitResponse
-from keystead.core.protocols.aws_json.extension import COUNT_EVENTS
+from keystead.core.operations.access.events import EventAuthorizationResponse
+from keystead.core.protocols.aws_json.extension import COUNT_EVENTS_OPERATION
 from keystead.core.protocols.event_counts import COUNTS_CODEC
 from keystead.core.protocols.proof import PROOF_LIFETIME_MS, IdentityPolicyClaims
 from keystead.errors import ProofExpired, SignatureError
@@ -137,7 +137,7 @@ def test_periods_start_at_a_quarter_of_an_hour_and_include_the_end_time(host: Ev
     ],
 )
 def test_periods_are_limited(host: EventLookupHost, members: dict[str, int], code: str) -> None:
-    assert host.permit(ACCOUNT, COUNT_EVENTS, **members)[1].outcome.code == code
+    assert host.permit(ACCOUNT, COUNT_EVENTS_OPERATION, **members)[1].outcome.code == code
 
 
 def test_sessions_count_for_their_role_and_are_found_by_either_name(host: EventLookupHost) -> None:
@@ -171,13 +171,13 @@ def test_counting_needs_the_permission_to_look_up_events(host: EventLookupHost, 
     policy = json.dumps({"Statement": [{"Effect": "Allow", "Action": action, "Resource": "*"}]})
     attached = IdentityPolicyClaims("AIDAEXAMPLE", "", (policy,), "", ())
     body, principal = json.dumps({"StartTime": host.start}).encode(), make_user_claims("ada").principal
-    assert host.front_ends[0].single(COUNT_EVENTS, body, principal=principal, attached=attached).code == code
+    assert host.front_ends[0].single(COUNT_EVENTS_OPERATION, body, principal=principal, attached=attached).code == code
 
 
 def test_a_reader_counts_only_with_a_valid_permit(host: EventLookupHost) -> None:
     count(host)
-    _, executed = host.permit(ACCOUNT, COUNT_EVENTS, StartTime=host.start)
-    permit = msgspec.json.decode(executed.outcome.body, type=EventsPermitResponse).permit
+    _, executed = host.permit(ACCOUNT, COUNT_EVENTS_OPERATION, StartTime=host.start)
+    permit = msgspec.json.decode(executed.outcome.body, type=EventAuthorizationResponse).permit
     assert len(COUNTS_CODEC.decode(asyncio.run(host.reader.handle_request(permit)))) == 2
     with pytest.raises(SignatureError):
         asyncio.run(host.reader.handle_request(permit.replace(ACCOUNT.encode(), SECOND_ACCOUNT.encode())))
@@ -300,6 +300,6 @@ def test_an_index_of_version_1_keeps_its_events_and_gets_counters(
     simulate(run_reader)
     response = count(host)
     assert (list_periods(response), response["CompleteSince"]) == ([(2, 0), (3, 1)], host.start + 1.001)
-    listed = Counter(name for name in host.names() if name not in {COUNT_EVENTS, "DescribeKey"})
+    listed = Counter(name for name in host.names() if name not in {COUNT_EVENTS_OPERATION, "DescribeKey"})
     assert get_ranking(response, "Operations") == listed
     assert host.names(LookupAttributes=FAILURES) == ["Encrypt"]

@@ -10,7 +10,7 @@ import pytest
 
 from keystead.core.audit.archiving import RetentionPolicy
 from keystead.core.format_level import MAX_SUPPORTED_FORMAT_LEVEL
-from keystead.core.protocols.aws_json.extension import LOOKUP_EVENTS
+from keystead.core.protocols.aws_json.extension import LOOKUP_EVENTS_OPERATION
 from keystead.core.protocols.proof import IdentityPolicyClaims
 from keystead.errors import ServiceError
 from keystead.identifiers import AliasName, KeyId, alias_arn, key_arn
@@ -145,7 +145,7 @@ def test_a_user_needs_a_permission_of_its_own(lookup: EventLookupHost, action: s
         "principal": make_user_claims("ada").principal,
         "attached": IdentityPolicyClaims("AIDAEXAMPLE", "", (policy,), "", ()),
     }
-    assert lookup.front_ends[0].single(LOOKUP_EVENTS, b"{}", **caller).code == code
+    assert lookup.front_ends[0].single(LOOKUP_EVENTS_OPERATION, b"{}", **caller).code == code
 
 
 def attribute(key: str, value: str) -> dict[str, str]:
@@ -196,13 +196,13 @@ def test_pages_have_every_event_once(lookup: EventLookupHost, asked: dict[str, A
         encrypt(lookup, key, module=number % 2, after=number % 3)
     front_end, body = lookup.front_ends[0], json.dumps({"KeyId": key, "Plaintext": "QQ=="}).encode()
     front_end.submit(*[front_end.item("Encrypt", body, front_end.records[key]) for _ in range(5)])
-    whole = [one["EventId"] for one in lookup.look_up(**asked)["Events"] if one["EventName"] != LOOKUP_EVENTS]
+    whole = [one["EventId"] for one in lookup.look_up(**asked)["Events"] if one["EventName"] != LOOKUP_EVENTS_OPERATION]
     assert len(set(whole)) == 25 + (not asked)
     found, token = list[str](), None
     while token is not None or not found:
         page = lookup.look_up(MaxResults=4, **asked, **({"NextToken": token} if token else {}))
         assert len(page["Events"]) <= 4
-        found += [one["EventId"] for one in page["Events"] if one["EventName"] != LOOKUP_EVENTS]
+        found += [one["EventId"] for one in page["Events"] if one["EventName"] != LOOKUP_EVENTS_OPERATION]
         token = page.get("NextToken")
         encrypt(lookup, key)
     assert found == whole
@@ -381,7 +381,7 @@ def test_an_upgraded_installation_says_since_when_it_is_complete(lookup: EventLo
     finish_upgrade(lookup)
     encrypt(lookup, key)
     answer = lookup.look_up()
-    assert [one["EventName"] for one in answer["Events"]] == [LOOKUP_EVENTS, "Encrypt"]
+    assert [one["EventName"] for one in answer["Events"]] == [LOOKUP_EVENTS_OPERATION, "Encrypt"]
     assert answer["CompleteSince"] == (before + 1) / 1000
 
 
@@ -406,11 +406,11 @@ def test_the_oldest_events_go_first(lookup: EventLookupHost) -> None:
     for _ in range(3):
         encrypt(lookup, key)
     lookup.look_up()
-    usage = lookup.index.usage()
+    usage = lookup.index.get_disk_usage()
     assert RetentionPolicy(0, 1.0).has_expired(usage, lookup.domain.clock.time)
     before = lookup.domain.clock.time
     lookup.index.remove_oldest()
     encrypt(lookup, key)
     answer = lookup.look_up()
-    assert [one["EventName"] for one in answer["Events"]] == [LOOKUP_EVENTS, "Encrypt"]
+    assert [one["EventName"] for one in answer["Events"]] == [LOOKUP_EVENTS_OPERATION, "Encrypt"]
     assert answer["CompleteSince"] == (before + 1) / 1000

@@ -10,7 +10,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from keystead.core.keys.record import POLICY_ATTACHMENT, KeyChange, KeyOwner, KeyRecord, KeyTransaction, TokenChange
+from keystead.core.keys.record import POLICY_ATTACHMENT, KeyChange, KeyOwner, KeyRecord, KeyTokenChange, KeyTransaction
 from keystead.core.operations.table import REQUEST_QUOTAS
 from keystead.core.protocols.authentication import AuthenticatedRequest, AuthenticationRequest
 from keystead.core.protocols.module_session.work import WorkItem, WorkItemResult
@@ -163,7 +163,7 @@ def make_failure(item: WorkItem, code: str, message: str | None = None) -> WorkI
 
 def make_new_key(key_id: KeyId = KEY) -> KeyChange:
     """A new key of three versions."""
-    tokens = tuple(TokenChange(number, DOMAIN_KEY, b"token %d" % number) for number in (1, 2, 3))
+    tokens = tuple(KeyTokenChange(number, DOMAIN_KEY, b"token %d" % number) for number in (1, 2, 3))
     return KeyChange(key_id, ACCOUNT, REGION, b"", b"head 0", DOMAIN_KEY, tokens, {POLICY_ATTACHMENT: b"policy"})
 
 

@@ -16,8 +16,8 @@ from keystead.core.keys.record import (
     POLICY_ATTACHMENT,
     AliasChange,
     KeyRecord,
+    KeyTokenChange,
     KeyTransaction,
-    TokenChange,
 )
 from keystead.core.protocols.module_session.work import NOT_READY_CODE, OUTDATED_RECORDS_CODE, WorkItem, WorkItemResult
 from keystead.core.tokens.ciphertext_blob import CiphertextBlob
@@ -389,7 +389,9 @@ def test_a_version_that_a_kept_record_lacks_is_looked_up(operation: str, keys: i
         await front_end.call("Encrypt", ENCRYPT)
         record = await front_end.repository.get_record(KEY)
         assert record is not None
-        rotated = structs.replace(make_key_update(record, b"head 1"), tokens=(TokenChange(4, DOMAIN_KEY, b"token 4"),))
+        rotated = structs.replace(
+            make_key_update(record, b"head 1"), tokens=(KeyTokenChange(4, DOMAIN_KEY, b"token 4"),)
+        )
         await front_end.repository.apply(KeyTransaction((rotated,)))
         for version, reads, tokens in ((3, 0, {3: b"token 3"}), (4, 1, {4: b"token 4"}), (5, 1, {})):
             front_end.repository.reads = 0

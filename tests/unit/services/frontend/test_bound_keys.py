@@ -2,7 +2,7 @@
 
 import asyncio
 
-from keystead.core.protocols.key_store_requests import BINDINGS_CODEC, KeyBinding, KeyStoreResponse, sign_response
+from keystead.core.protocols.key_store_requests import KEY_BINDINGS_CODEC, KeyBinding, KeyStoreResponse, sign_response
 from keystead.core.protocols.module_session import messages
 from keystead.errors import PeerUnavailable
 from keystead.services.frontend.bound_keys import PAGE_INTERVAL_SECONDS, KeyStoreKeyStateReporter
@@ -24,13 +24,13 @@ class KeyStoreService:
         """Take down what a module is asked, in its place."""
         assert isinstance(request, messages.ReportBoundKeys)
         self.told.append(request.keys)
-        return messages.BoundKeysReport(b"order")
+        return messages.KeyStoreKeyStatesResponse(b"order")
 
     async def send_request(self, request: bytes) -> bytes:
         """Ask for keys."""
         if self.down:
             raise PeerUnavailable("the key store service is down")
-        answer = KeyStoreResponse(request=request, content=BINDINGS_CODEC.encode(self.wanted))
+        answer = KeyStoreResponse(request=request, content=KEY_BINDINGS_CODEC.encode(self.wanted))
         return sign_response(answer, person("key stores").key.sign_ed25519)
 
 

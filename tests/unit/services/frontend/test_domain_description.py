@@ -20,7 +20,7 @@ from keystead.core.domain.state import Operator, Permission
 from keystead.core.domain_description import RotationBacklog, describe_hosts, estimate_rewrap_rate
 from keystead.core.domain_key_rotation.rotation import Rotation, RotationCause, RotationStage
 from keystead.core.policy.document import PolicyKind
-from keystead.core.protocols.aws_json.extension import DESCRIBE_DOMAIN
+from keystead.core.protocols.aws_json.extension import DESCRIBE_DOMAIN_OPERATION
 from keystead.key_requests.execution import ExecutedRequest
 from keystead.persistence.domain_progress import SqlDomainProgressReader
 from keystead.persistence.domain_tokens import SqlTokenRepository
@@ -80,7 +80,7 @@ async def described(domain, progress, policies=(OPERATORS_POLICY,)):
     async def modules():
         return {domain.hosts[0].member.id}
 
-    outcome = FrontEnd(domain).single(DESCRIBE_DOMAIN, b"{}", account_policies=policies)
+    outcome = FrontEnd(domain).single(DESCRIBE_DOMAIN_OPERATION, b"{}", account_policies=policies)
     stage = DescribeDomainStage(domain, progress, modules, dict, domain.clock, "9.9")
     outcome = (await stage.complete(None, ExecutedRequest(outcome))).outcome
     return json.loads(bytes(outcome.body)) if outcome.body else outcome.code
@@ -126,7 +126,7 @@ def test_an_installation_names_its_change_and_whom_it_waits_for(domain, reposito
                 domain.hosts[0].member.id,
             )
             second = await accept(tokens, domain.propose(AddDomainKey()), 2, domain.hash)
-            await tokens.save_promise(second, domain.hosts[1].member.id, b"promise")
+            await tokens.save_install_promise(second, domain.hosts[1].member.id, b"promise")
             promising = await described(domain, progress)
             await tokens.set_stage(second, InstallationStage.SPREADING)
             await tokens.save_installation(second, one, 0)

@@ -119,5 +119,5 @@ def test_who_does_not_say_which_keys_have_news_is_asked_again(answer: Response) 
     """An interrupted replication is still due."""
     complaints: list[str] = []
     replicator = Replicator(captured_by(Captured(answer)).access, complaints.append)
-    assert not asyncio.run(replicator.find_pending())
+    assert not asyncio.run(replicator.schedule_pending_keys())
     assert complaints == ["FormatError: unexpected response from the module to FindPendingReplication"]

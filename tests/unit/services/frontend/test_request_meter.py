@@ -36,7 +36,7 @@ def test_each_request_is_counted_by_operation_and_outcome() -> None:
 
     run_with_front_end(script)
     (meter,) = meters
-    assert counted(meter, metrics.REQUESTS) == {
+    assert counted(meter, metrics.FRONT_END_REQUESTS_METRIC) == {
         ("Encrypt", "success"): 2,
         ("Encrypt", "client_error"): 1,
         ("Encrypt", "throttled"): 1,
@@ -64,7 +64,7 @@ def test_who_asks_for_his_identity_is_counted() -> None:
         await front_end.call("", body, headers=headers)
 
     run_with_front_end(script)
-    assert counted(meters[0], metrics.REQUESTS) == {
+    assert counted(meters[0], metrics.FRONT_END_REQUESTS_METRIC) == {
         ("GetCallerIdentity", "success"): 1,
         ("GetCallerIdentity", "client_error"): 1,
     }

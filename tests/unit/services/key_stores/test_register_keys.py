@@ -16,7 +16,7 @@ from keystead.primitives.hpke import RecipientKey
 from keystead.primitives.secret import Secret
 from keystead.services.key_stores.registry import KeyStoreRegistry
 from keystead.services.key_stores.sharing import open_shared_registry, pull_shared_registry
-from keystead.transport.clients.registry_keys_client import RegistryKeysClient
+from keystead.transport.clients.registry_keys_client import KeyStoreRegistryKeysClient
 from tests.simulators.parties import person
 from tests.simulators.simulated_host import DEFAULT_TIME_MS, MemoryDisk
 from tests.unit.services.authentication.joined_services import SEEDED_RANDOMNESS, Database, Domain, Host, Wire
@@ -37,7 +37,7 @@ class Service:
     """The key store service of a host. ``versed`` is False for one of version 0.2, which has a key of its own."""
 
     def __init__(self, host, database, *, versed=True):
-        self.client = RegistryKeysClient(
+        self.client = KeyStoreRegistryKeysClient(
             host.wire, host.name, host.key_stores, lambda: host.domain.state, SEEDED_RANDOMNESS
         )
         self.database = database
@@ -57,7 +57,7 @@ class Service:
 
     async def look(self, register):
         """Follow the keys."""
-        register.use_keys(await self.keys())
+        register.update_encryption_keys(await self.keys())
         await register.wait_until_shared()
 
 
@@ -107,7 +107,7 @@ def test_key_stores_that_hosts_share_are_not_replaced_by_those_of_one():
         own = hosts.service(hosts.second)
         register = KeyStoreRegistry(own.disk, SEEDED_RANDOMNESS)
         for name in ("one", "two", "three"):
-            register.use_keys(await own.keys())
+            register.update_encryption_keys(await own.keys())
             register.put(store(name))
         first = await hosts.service(hosts.first).start()
         first.put(store("payments"))
@@ -191,9 +191,9 @@ def test_no_host_goes_back_to_a_former_key():
         await service.look(register)
         (newest, *_) = await service.keys()
         for _ in range(30):
-            register.use_keys(former)
+            register.update_encryption_keys(former)
             assert register.file.is_sealed_under(newest)
-        register.use_keys(former)
+        register.update_encryption_keys(former)
         assert register.file.is_sealed_under(former[0])
 
     asyncio.run(scenario())
@@ -254,15 +254,15 @@ def test_a_new_key_loses_nothing_wherever_the_process_is_killed(is_keyed):
         disk = DyingDisk(SEEDED_RANDOMNESS)
         register = KeyStoreRegistry(disk, SEEDED_RANDOMNESS)
         if is_keyed:
-            register.use_keys(keys[1:])
+            register.update_encryption_keys(keys[1:])
         register.put(store("payments"))
         disk.left = steps
         with pytest.raises(KeyboardInterrupt):
-            register.use_keys(keys)
+            register.update_encryption_keys(keys)
         disk.left = 1_000
         again = KeyStoreRegistry(disk, SEEDED_RANDOMNESS)
         assert names(again) == {"payments"}
-        again.use_keys(keys)
+        again.update_encryption_keys(keys)
         assert names(KeyStoreRegistry(disk, SEEDED_RANDOMNESS)) == {"payments"}
         assert again.file.is_sealed_under(keys[0])
         assert sum(disk.read(f"key-stores.{end}") is not None for end in ("key", "key-2")) == 1
@@ -273,7 +273,7 @@ def test_nobody_else_gets_the_keys():
     hosts = Hosts()
 
     def is_refused(key):
-        client = RegistryKeysClient(hosts.wire, "a", key, lambda: hosts.domain.state, SEEDED_RANDOMNESS)
+        client = KeyStoreRegistryKeysClient(hosts.wire, "a", key, lambda: hosts.domain.state, SEEDED_RANDOMNESS)
         with pytest.raises(PeerUnavailable):
             asyncio.run(client.fetch_keys())
 

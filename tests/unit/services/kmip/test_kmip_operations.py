@@ -85,7 +85,7 @@ INVALID_OPERATIONS = {
         Reason.FEATURE_NOT_SUPPORTED,
     ),
     "an empty value": (kmip.register(kmip.PASSWORD, b""), Reason.INVALID_FIELD),
-    "a long value": (kmip.register(kmip.PASSWORD, bytes(creation.MAX_VALUE_BYTES + 1)), Reason.INVALID_FIELD),
+    "a long value": (kmip.register(kmip.PASSWORD, bytes(creation.MAX_KEY_MATERIAL_BYTES + 1)), Reason.INVALID_FIELD),
     "a wrong length": (kmip.register(kmip.AES_256, bytes(16)), Reason.INVALID_FIELD),
     "not DER": (kmip.register(RSA_PUBLIC, b"key"), Reason.INVALID_FIELD),
     "not RSA": (kmip.register(RSA_PUBLIC, EC_PUBLIC_KEY), Reason.INVALID_FIELD),
@@ -321,7 +321,9 @@ def test_locate_does_not_compare_each_field_of_a_structure_with_each(client, mon
 
     key = client.store(kmip.create(build_attribute(str).to_item()))
     monkeypatch.setattr(
-        operations.Search, "from_payload", lambda _: operations.Search((build_attribute(CountedText),), 0, None)
+        operations.LocateQuery,
+        "from_payload",
+        lambda _: operations.LocateQuery((build_attribute(CountedText),), 0, None),
     )
     assert client.locate() == [key]
     assert len(comparisons) <= 100

@@ -21,7 +21,7 @@ from keystead.core.kmip import messages
 from keystead.core.kmip.constants import Operation, Reason
 from keystead.errors import PeerUnavailable
 from keystead.host.listener import load_tls_context
-from keystead.services.kmip.client_trust import ClientTrust
+from keystead.services.kmip.client_trust import TrustedClientCertificates
 from keystead.services.kmip.server import ConnectionLimits, KmipServer
 from tests import kmip_messages as kmip
 from tests.acceptance.kmip_client import TIMEOUT_SECONDS, KmipClient, create_tls_context
@@ -55,7 +55,9 @@ class Listener:
         self.authority, key = create_localhost_certificate(directory)
         self.socket = socket.create_server(("127.0.0.1", 0))
         self.port = self.socket.getsockname()[1]
-        self.trust = ClientTrust(self.list_certificates, partial(load_tls_context, str(self.authority), str(key)))
+        self.trust = TrustedClientCertificates(
+            self.list_certificates, partial(load_tls_context, str(self.authority), str(key))
+        )
         self.server = KmipServer(MemoryKmipService().application, self.trust, self.rejections.put, limits)
 
     async def run(self):
@@ -147,7 +149,7 @@ def test_a_new_certificate_works_at_once_and_a_revoked_one_loses_its_connections
 
 
 def test_no_client_connects_until_the_certificates_have_been_listed(listener):
-    waiting = ClientTrust(listener.list_certificates, ssl.create_default_context)
+    waiting = TrustedClientCertificates(listener.list_certificates, ssl.create_default_context)
     listener.registered = None
 
     async def connect():

@@ -11,10 +11,15 @@ import pytest
 from msgspec.structs import replace
 
 from keystead import errors
-from keystead.core.domain.change_request import APPROVED_CODEC, AddOperator, get_required_format_level
+from keystead.core.domain.change_request import APPROVED_REQUEST_CODEC, AddOperator, get_required_format_level
 from keystead.core.domain.state import Permission
 from keystead.core.format_level import PermittedFormatLevel
-from keystead.core.keys.kmip import CLIENT_POLICY, compute_name_digest, format_name_entry, format_object_entry
+from keystead.core.keys.kmip import (
+    CLIENT_POLICY,
+    compute_name_digest,
+    format_name_index_entry,
+    format_owner_index_entry,
+)
 from keystead.core.keys.record import (
     KMIP_ATTRIBUTES_ATTACHMENT,
     KMIP_VALUE_ATTACHMENT,
@@ -34,7 +39,12 @@ from keystead.key_requests.admission import AdmissionController
 from keystead.key_requests.execution import KeyStoreRelay, RequestExecutor
 from keystead.key_requests.location import RecordLocator
 from keystead.key_requests.records_cache import RecordsCache
-from keystead.services.kmip.object_store import MAX_WAIT_SECONDS, BlockingRateLimiter, KmipCaller, KmipObjectStore
+from keystead.services.kmip.object_store import (
+    MAX_QUOTA_AND_RETRY_WAIT_SECONDS,
+    BlockingRateLimiter,
+    KmipCaller,
+    KmipObjectStore,
+)
 from keystead.transport.shared_memory.cache_invalidation import CacheVersionTable
 from tests.simulators.memory_keys import MemoryKeyRepository
 from tests.simulators.modules import ACCOUNT, REGION, SHREDDABLE_POLICY, FrontEnd, ModuleDomain
@@ -298,7 +308,7 @@ async def test_a_key_that_is_due_leaves_no_index_entry(site: Installation, endin
     ended = site.domain.hosts[0].call(EndDue((await site.read_record(key_id)).head, {}, b""))
     assert isinstance(ended, ScheduledDeletionResponse)
     await site.repository.apply(ended.change)
-    for entry in (format_name_entry("nas", compute_name_digest("a")), format_object_entry("nas", key_id)):
+    for entry in (format_name_index_entry("nas", compute_name_digest("a")), format_owner_index_entry("nas", key_id)):
         assert await site.repository.resolve_alias(ACCOUNT, REGION, entry) is None
 
 
@@ -320,7 +330,10 @@ async def test_the_kmip_service_reaches_no_ordinary_key_and_no_other_clients_obj
     ordinary = KeyId((await site.call("CreateKey"))["KeyMetadata"]["KeyId"])
     of_nas = await site.create(NAS, "a")
     for key_id in (ordinary, of_nas):
-        entries = (format_name_entry("admin", compute_name_digest(key_id)), format_object_entry("admin", key_id))
+        entries = (
+            format_name_index_entry("admin", compute_name_digest(key_id)),
+            format_owner_index_entry("admin", key_id),
+        )
         await site.repository.apply(
             KeyTransaction((), tuple(AliasChange(ACCOUNT, REGION, entry, key_id, None) for entry in entries))
         )
@@ -333,7 +346,7 @@ async def test_the_kmip_service_reaches_no_ordinary_key_and_no_other_clients_obj
                 await site.store.update(caller, key_id, 1, b"x", [])
         with refused("AccessDeniedException"):
             await site.call(
-                kmip.GET_KMIP_OBJECT,
+                kmip.GET_KMIP_OBJECT_OPERATION,
                 site.users[FOREIGN_NAS.fingerprint],
                 KeyId=f"arn:aws:kms:{REGION}:{ACCOUNT}:key/{key_id}",
             )
@@ -343,12 +356,12 @@ async def test_the_kmip_service_reaches_no_ordinary_key_and_no_other_clients_obj
     assert await site.list_ids(ADMIN) == []
     admin = site.users[ADMIN.fingerprint]
     with refused("NotFoundException"):
-        await site.call(kmip.DESCRIBE_KMIP_OBJECT, admin, Owner="nas", Name="a")
+        await site.call(kmip.DESCRIBE_KMIP_OBJECT_OPERATION, admin, Owner="nas", Name="a")
     with refused("AccessDeniedException"):
-        await site.call(kmip.LIST_KMIP_OBJECTS, admin, Owner="nas")
+        await site.call(kmip.LIST_KMIP_OBJECTS_OPERATION, admin, Owner="nas")
     with refused("AccessDeniedException"):
         await site.call(
-            kmip.CREATE_KMIP_OBJECTS, admin, Owner="nas", Objects=[{"Attributes": "eA==", "RandomBytes": 1}]
+            kmip.CREATE_KMIP_OBJECTS_OPERATION, admin, Owner="nas", Objects=[{"Attributes": "eA==", "RandomBytes": 1}]
         )
 
 
@@ -363,7 +376,10 @@ def test_a_certificate_allows_no_other_operation(site: Installation) -> None:
         )
     role = replace(admin["attached"], role=f"arn:aws:iam::{ACCOUNT}:role/admin")
     for claims in ({"context": admin["context"]}, admin | {"attached": role}):
-        assert site.front_end.single(kmip.LIST_KMIP_OBJECTS, b'{"Owner":"a"}', **claims).code == "AccessDeniedException"
+        assert (
+            site.front_end.single(kmip.LIST_KMIP_OBJECTS_OPERATION, b'{"Owner":"a"}', **claims).code
+            == "AccessDeniedException"
+        )
 
 
 @in_event_loop
@@ -371,13 +387,13 @@ async def test_an_access_key_reaches_no_value(site: Installation) -> None:
     """Not even the owner's. The key serves nothing else, and does not rotate."""
     key_id = await site.create(ADMIN)
     signed = site.users[ADMIN.fingerprint] | {"context": {}}
-    for action in KMIP_OPERATIONS - {kmip.CREATE_KMIP_OBJECTS}:
+    for action in KMIP_OPERATIONS - {kmip.CREATE_KMIP_OBJECTS_OPERATION}:
         with refused("AccessDeniedException", f"Only the KMIP service can call {action}."):
             await site.call(
                 action,
                 signed,
                 **{"KeyId": key_id, "Revision": 1, "Attributes": "eA=="}
-                if action != kmip.LIST_KMIP_OBJECTS
+                if action != kmip.LIST_KMIP_OBJECTS_OPERATION
                 else {"Owner": "admin"},
             )
     ciphertext = b64encode((await site.read_record(key_id)).attachments[KMIP_VALUE_ATTACHMENT]).decode()
@@ -414,14 +430,16 @@ async def test_an_administrator_creates_a_key_for_a_client_without_learning_it(s
         "context": {}
     }
     with refused("AccessDeniedException"):
-        await site.call(kmip.CREATE_KMIP_OBJECTS, only_kms, Owner="ceph", Objects=generated)
+        await site.call(kmip.CREATE_KMIP_OBJECTS_OPERATION, only_kms, Owner="ceph", Objects=generated)
     with refused("ValidationException"):
-        await site.call(kmip.CREATE_KMIP_OBJECTS, only_kms, Objects=generated)
+        await site.call(kmip.CREATE_KMIP_OBJECTS_OPERATION, only_kms, Objects=generated)
     with refused("ValidationException"):
-        await site.call(kmip.CREATE_KMIP_OBJECTS, Owner="ceph", Objects=[{"Attributes": "eA==", "Value": "eA=="}])
+        await site.call(
+            kmip.CREATE_KMIP_OBJECTS_OPERATION, Owner="ceph", Objects=[{"Attributes": "eA==", "Value": "eA=="}]
+        )
     with refused("ValidationException"):
-        await site.call(kmip.CREATE_KMIP_OBJECTS, Owner="ceph/object", Objects=generated)
-    (created,) = (await site.call(kmip.CREATE_KMIP_OBJECTS, Owner="Ceph", Objects=generated))["Objects"]
+        await site.call(kmip.CREATE_KMIP_OBJECTS_OPERATION, Owner="ceph/object", Objects=generated)
+    (created,) = (await site.call(kmip.CREATE_KMIP_OBJECTS_OPERATION, Owner="Ceph", Objects=generated))["Objects"]
     assert "Value" not in created
     assert await site.find_id("bucket-key", CEPH) == created["KeyId"]
     assert len((await site.store.get(CEPH, created["KeyId"])).value or b"") == 32
@@ -436,14 +454,14 @@ async def test_a_substituted_attachment_is_refused(site: Installation, kind: str
     record, donor = await site.read_record(key_id), await site.read_record(KeyId(other.key_id))
     forged = replace(record, attachments=record.attachments | {kind: donor.attachments[kind]})
     body = json.dumps({"KeyId": key_id}).encode()
-    outcome = site.front_end.single(kmip.GET_KMIP_OBJECT, body, forged, **site.users[NAS.fingerprint])
+    outcome = site.front_end.single(kmip.GET_KMIP_OBJECT_OPERATION, body, forged, **site.users[NAS.fingerprint])
     assert outcome.code == "KMSInternalException"
 
 
 def test_the_kmip_permission_needs_format_level_4(site: Installation) -> None:
     """Services of version 0.3 could not read a domain that lists it."""
     operator = replace(site.domain.operators["front-end"], permissions=(Permission.KMIP,))
-    assert get_required_format_level(APPROVED_CODEC.decode(site.domain.approved(AddOperator(operator)))) == 4
+    assert get_required_format_level(APPROVED_REQUEST_CODEC.decode(site.domain.approved(AddOperator(operator)))) == 4
 
 
 @in_event_loop
@@ -482,7 +500,7 @@ async def test_a_call_is_retried_unless_it_may_have_been_stored(site: Installati
 def test_requests_over_a_quota_wait_their_turn_up_to_a_limit() -> None:
     """One second's worth passes at once. A request that is refused takes no turn, and accounts are independent."""
     quotas = BlockingRateLimiter({"quota": 4.0})
-    delays = [quotas.reserve("a", "quota", 0.0, MAX_WAIT_SECONDS) for _ in range(50)]
+    delays = [quotas.reserve("a", "quota", 0.0, MAX_QUOTA_AND_RETRY_WAIT_SECONDS) for _ in range(50)]
     assert delays == [0.0] * 4 + [number / 4 for number in range(1, 41)] + [None] * 6
-    assert quotas.reserve("b", "quota", 0.0, MAX_WAIT_SECONDS) == 0.0
-    assert quotas.reserve("a", "quota", 1.0, 1.0 + MAX_WAIT_SECONDS) == 9.25
+    assert quotas.reserve("b", "quota", 0.0, MAX_QUOTA_AND_RETRY_WAIT_SECONDS) == 0.0
+    assert quotas.reserve("a", "quota", 1.0, 1.0 + MAX_QUOTA_AND_RETRY_WAIT_SECONDS) == 9.25

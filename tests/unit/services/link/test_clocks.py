@@ -121,12 +121,12 @@ def test_hosts_learn_whether_others_serve_and_when_their_certificates_expire(tmp
             async def until_told(sample: metrics.Sample) -> None:
                 await first.until(lambda: sample in first.clocks.collect_samples())
 
-            await until_told(metrics.HOST_READY.sample(1, "host-b"))
-            await until_told(metrics.HOST_CERTIFICATE_EXPIRES.sample(1_000, "host-b"))
+            await until_told(metrics.HOST_READY_METRIC.sample(1, "host-b"))
+            await until_told(metrics.HOST_CERTIFICATE_EXPIRY_METRIC.sample(1_000, "host-b"))
             second.certificate_expires = 2_000.0
-            await until_told(metrics.HOST_CERTIFICATE_EXPIRES.sample(2_000, "host-b"))
+            await until_told(metrics.HOST_CERTIFICATE_EXPIRY_METRIC.sample(2_000, "host-b"))
             second.is_working = False
-            await until_told(metrics.HOST_READY.sample(0, "host-b"))
+            await until_told(metrics.HOST_READY_METRIC.sample(0, "host-b"))
             assert first.clocks.get_host_reports()["host-b"].certificate_expires is None
 
     run_on_uvloop(main())

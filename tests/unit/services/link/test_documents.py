@@ -11,7 +11,7 @@ from keystead.core.domain.state import Operator, Permission
 from keystead.core.protocols import links
 from keystead.errors import FormatError
 from keystead.persistence.domain_directory import DomainDirectory, DomainDocuments
-from keystead.services.link.documents import MAX_EXCHANGES_PER_HOST, DocumentExchange
+from keystead.services.link.documents import MAX_SYNC_CONNECTIONS_PER_HOST, DocumentExchange
 from tests.simulators.modules import publish
 from tests.simulators.parties import person
 from tests.unit.services.link.joined_hosts import LINKS, Domain, Host, run_on_uvloop
@@ -159,11 +159,11 @@ def test_of_too_many_exchanges_with_a_host_the_oldest_ends(tmp_path: Path) -> No
 
     async def main() -> None:
         async with hosts(tmp_path, Domain()) as (first,):
-            wires = [Wire() for _ in range(MAX_EXCHANGES_PER_HOST + 2)]
+            wires = [Wire() for _ in range(MAX_SYNC_CONNECTIONS_PER_HOST + 2)]
             for wire in wires:
                 exchange = DocumentExchange(first.documents, "host-b", accepted=True)
                 exchange.on_channel_open(wire)
-            assert [wire.closed for wire in wires] == [True, True, *[False] * MAX_EXCHANGES_PER_HOST]
+            assert [wire.closed for wire in wires] == [True, True, *[False] * MAX_SYNC_CONNECTIONS_PER_HOST]
             exchange.on_channel_message(b"nonsense")
             assert wires[-1].closed
 

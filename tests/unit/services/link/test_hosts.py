@@ -6,7 +6,13 @@ from pathlib import Path
 import pytest
 
 from keystead.core.domain.change_request import AddDomainKey
-from keystead.core.protocols.links import HOST_LIST_FORMAT_LEVEL, MAX_HOSTS, MESSAGE_CODEC, HostAddress, HostList
+from keystead.core.protocols.links import (
+    MAX_HOSTS,
+    MESSAGE_CODEC,
+    MIN_FORMAT_LEVEL_FOR_HOST_LISTS,
+    HostAddress,
+    HostList,
+)
 from keystead.errors import FormatError
 from keystead.persistence.domain_directory import publish_format_level
 from keystead.services.link.hosts import KnownHosts
@@ -26,7 +32,7 @@ def test_a_host_knows_its_own_address_best() -> None:
     known = KnownHosts({"host-b": B})
     known.own = A
     known.merge_announcement("host-c", HostList(C, (("host-b", MOVED),)))
-    assert known.select_listed_hosts(listed) == {"host-b": B, "host-c": C}
+    assert known.select_hosts_in_domain(listed) == {"host-b": B, "host-c": C}
     known.merge_announcement("host-b", HostList(MOVED, ()))
     assert known.build_announcement() == HostList(A, (("host-b", MOVED), ("host-c", C)))
 
@@ -34,37 +40,37 @@ def test_a_host_knows_its_own_address_best() -> None:
 def test_an_operator_corrects_an_address() -> None:
     """What he named before, and a host has corrected since, does not come back by itself."""
     known = KnownHosts({"host-b": MOVED})
-    known.apply_configured({"host-b": B})
-    known.apply_configured({"host-b": B, "host-c": C})
-    assert known.select_listed_hosts(listed) == {"host-b": MOVED, "host-c": C}
-    known.apply_configured({"host-b": A, "host-c": C})
-    assert known.select_listed_hosts(listed) == {"host-b": A, "host-c": C}
+    known.merge_configured_addresses({"host-b": B})
+    known.merge_configured_addresses({"host-b": B, "host-c": C})
+    assert known.select_hosts_in_domain(listed) == {"host-b": MOVED, "host-c": C}
+    known.merge_configured_addresses({"host-b": A, "host-c": C})
+    assert known.select_hosts_in_domain(listed) == {"host-b": A, "host-c": C}
 
 
 def test_only_hosts_that_the_domain_lists_are_used() -> None:
     """A removed one is forgotten without a command on each host."""
-    assert KnownHosts({"host-b": B, "host-c": C}).select_listed_hosts({"host-c"}.__contains__) == {"host-c": C}
+    assert KnownHosts({"host-b": B, "host-c": C}).select_hosts_in_domain({"host-c"}.__contains__) == {"host-c": C}
 
 
 def test_a_host_is_where_the_operator_says_until_it_speaks_for_itself() -> None:
     """A captured link may have told a false address before the host joined."""
     known = KnownHosts({})
-    known.apply_configured({"host-b": B})
+    known.merge_configured_addresses({"host-b": B})
     known.merge_announcement("host-b", HostList(B, (("host-c", MOVED), ("host-d", MOVED))))
-    known.apply_configured({"host-b": B, "host-c": C})
-    assert known.select_listed_hosts(listed) == {"host-b": B, "host-c": C, "host-d": MOVED}
+    known.merge_configured_addresses({"host-b": B, "host-c": C})
+    assert known.select_hosts_in_domain(listed) == {"host-b": B, "host-c": C, "host-d": MOVED}
     known.merge_announcement("host-d", HostList(A, ()))
-    known.apply_configured({"host-b": B, "host-c": C, "host-d": MOVED})
-    assert known.select_listed_hosts(listed)["host-d"] == A
+    known.merge_configured_addresses({"host-b": B, "host-c": C, "host-d": MOVED})
+    assert known.select_hosts_in_domain(listed)["host-d"] == A
 
 
 def test_invented_hosts_leave_room_for_those_of_the_domain() -> None:
     """A captured link can tell as many names as a message has."""
     known = KnownHosts({"host-b": B})
     known.merge_announcement("host-b", HostList(B, tuple((f"a-{number}", MOVED) for number in range(MAX_HOSTS))))
-    known.select_listed_hosts({"host-b", "host-c"}.__contains__)
+    known.select_hosts_in_domain({"host-b", "host-c"}.__contains__)
     known.merge_announcement("host-d", HostList(A, (("host-c", C),)))
-    assert known.select_listed_hosts({"host-b", "host-c"}.__contains__) == {"host-b": B, "host-c": C}
+    assert known.select_hosts_in_domain({"host-b", "host-c"}.__contains__) == {"host-b": B, "host-c": C}
     told = known.build_announcement().others
     assert told[:2] == (("host-b", B), ("host-c", C))
     assert len(told) == MAX_HOSTS
@@ -117,12 +123,12 @@ def test_a_host_in_between_tells_two_others_of_each_other(tmp_path: Path) -> Non
         for host, own, told in zip(hosts, (A, B, C), known, strict=True):
             told.own = own
             host.documents.hosts = told
-            publish_format_level(host.disk, HOST_LIST_FORMAT_LEVEL)
+            publish_format_level(host.disk, MIN_FORMAT_LEVEL_FOR_HOST_LISTS)
         for host in (hosts[0], hosts[2]):
             host.exchange_documents(hosts[1])
         await known[0].until("host-c")
         await known[2].until("host-a")
-        assert known[0].select_listed_hosts(listed)["host-c"] == C
+        assert known[0].select_hosts_in_domain(listed)["host-c"] == C
         for host in hosts:
             await host.close()
 
@@ -137,12 +143,12 @@ def test_older_links_are_told_nothing(tmp_path: Path) -> None:
         first, second = (Host(domain, name, tmp_path) for name in ("host-a", "host-b"))
         for host, own in ((first, A), (second, B)):
             host.documents.hosts.own = own
-            publish_format_level(host.disk, HOST_LIST_FORMAT_LEVEL - 1)
+            publish_format_level(host.disk, MIN_FORMAT_LEVEL_FOR_HOST_LISTS - 1)
         first.exchange_documents(second)
         domain.change(AddDomainKey())
         domain.publish(second.disk)
         await first.log.until("documents_fetched")  # sent later than the addresses would be
-        assert first.documents.hosts.select_listed_hosts(listed) == {}
+        assert first.documents.hosts.select_hosts_in_domain(listed) == {}
         for host in (first, second):
             await host.close()
 

@@ -290,11 +290,11 @@ def test_a_new_host_is_reached_while_the_domain_adds_it(tmp_path: Path) -> None:
         async with joined(tmp_path) as (domain, first, _, _):
             added = AddOperator(Operator.from_public_key("host-d", STRANGER.key.public, frozenset({Permission.LINK})))
             documents = DomainDocuments(first.disk)
-            documents.begin(domain.parties.token(domain.parties.request(added), ADA))
+            documents.publish_pending_token(domain.parties.token(domain.parties.request(added), ADA))
             await first.documents.refresh()
             assert first.trust.get_client_context("host-d")
             assert first.trust.get_client_context("host-b")
-            documents.withdraw()
+            documents.remove_pending_token()
             await first.documents.refresh()
             with pytest.raises(PeerUnavailable):
                 first.trust.get_client_context("host-d")

@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 
 from keystead.core.protocols.attestation import parse_attestation_document
 from keystead.errors import FormatError, Refusal, SignatureError
-from keystead.primitives.certificates import read_roots
+from keystead.primitives.certificates import load_root_certificates
 from keystead.primitives.randomness import SystemRandomness
 from keystead.services.security_module.attestation import AttestationVerifier
 from tests.simulators.attestation import (
@@ -29,7 +29,7 @@ NOW = 1_790_000_000_000
 FIVE_MINUTES = 300_000
 PLATFORM = Platform()
 SHORT = encode_public_key(rsa.generate_private_key(65537, 1024).public_key())  # noqa: S505 - what is refused
-ATTESTATION = AttestationVerifier(read_roots(PLATFORM.root.pem), SystemRandomness())
+ATTESTATION = AttestationVerifier(load_root_certificates(PLATFORM.root.pem), SystemRandomness())
 
 
 def test_a_document_with_a_valid_chain_is_accepted() -> None:
@@ -65,7 +65,7 @@ def test_a_document_is_valid_for_five_minutes(off: int) -> None:
 def test_several_roots_are_accepted() -> None:
     """One file can contain them all."""
     other = Platform()
-    both = AttestationVerifier(read_roots(other.root.pem + PLATFORM.root.pem), SystemRandomness())
+    both = AttestationVerifier(load_root_certificates(other.root.pem + PLATFORM.root.pem), SystemRandomness())
     assert both.verify_document(PLATFORM.document(NOW), NOW).conditions
     assert both.verify_document(other.document(NOW), NOW).conditions
 
@@ -245,4 +245,4 @@ def test_a_changed_document_is_refused(data: st.DataObject) -> None:
 def test_roots_must_have_p384_keys(pem: bytes) -> None:
     """Others are refused when the module starts."""
     with pytest.raises(FormatError):
-        read_roots(pem)
+        load_root_certificates(pem)

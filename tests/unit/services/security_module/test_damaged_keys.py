@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from keystead.core.domain.change_request import AddDomainKey, DamagedKey, DiscardDamagedKeys, RetireDomainKey
 from keystead.core.format_level import PermittedFormatLevel
 from keystead.core.keys.record import KeyRecord
-from keystead.core.protocols.aws_json.extension import REINSTATE_KEY, SUSPEND_KEY
+from keystead.core.protocols.aws_json.extension import REINSTATE_KEY_OPERATION, SUSPEND_KEY_OPERATION
 from keystead.core.protocols.module_session.messages import (
     DiscardDamage,
     DiscardDamageResponse,
@@ -242,6 +242,6 @@ def test_a_key_without_a_lost_version_can_be_suspended(keeping: Keeping, monkeyp
     """And reinstated."""
     monkeypatch.setattr(private_keys, "validate_material", check_once)
     keeping.discard(keeping.approved(1))
-    keeping.do(SUSPEND_KEY, PublicKey=base64.b64encode(public_key()).decode())
-    keeping.do(REINSTATE_KEY, PrivateKey=base64.b64encode(private_key()).decode())
+    keeping.do(SUSPEND_KEY_OPERATION, PublicKey=base64.b64encode(public_key()).decode())
+    keeping.do(REINSTATE_KEY_OPERATION, PrivateKey=base64.b64encode(private_key()).decode())
     assert keeping.do("Decrypt", CiphertextBlob=keeping.blobs[1])["Plaintext"] == PLAIN

@@ -8,19 +8,19 @@ from keystead.core.domain import domain_token, offer, release
 from keystead.core.domain import holders as destruction
 from keystead.core.domain import release as followed
 from keystead.core.domain.change_request import (
-    APPROVED_CODEC,
+    APPROVED_REQUEST_CODEC,
     AbandonToken,
     AddDomainKey,
     AddMember,
     ApprovedRequest,
     DropDomainKey,
-    RecordDestruction,
+    RecordSealingKeyDestruction,
     ReinstateDomainKey,
     RemoveMember,
-    RenewHolder,
+    RenewSealingKey,
 )
 from keystead.core.domain.release import AbandonmentProof
-from keystead.core.domain.state import HolderStatus, MemberRole
+from keystead.core.domain.state import MemberRole, SealingKeyStatus
 from keystead.core.protocols.module_session import messages
 from keystead.core.protocols.module_session.messages import ErrorResponse, Request, Response
 from keystead.errors import (
@@ -38,7 +38,7 @@ from keystead.errors import (
     WrongPredecessor,
 )
 from keystead.primitives.digest import sha256
-from keystead.services.security_module.state.root_slot import FileRootSlot
+from keystead.services.security_module.state.root_slot import FileRootSecretStorage
 from keystead.services.security_module.state.store import open_state_store
 from tests.simulators.modules import ModuleDomain, ModuleHost
 from tests.simulators.simulated_host import PowerCut
@@ -84,7 +84,7 @@ def test_a_dropped_domain_key_is_unrecoverable() -> None:
         (package,) = [one for one in body.packages if one.member == renewed.id]
         with pytest.raises(SealError):
             renewed.sealing.open(
-                domain_token.build_package_info(domain.state.domain_id, body.state.version, renewed.id),
+                domain_token.build_key_wrapping_hpke_info(domain.state.domain_id, body.state.version, renewed.id),
                 package.sealed_random_key,
             )
         former = {name: content for name, content in disk.items() if name.startswith("root-slot")}
@@ -117,10 +117,10 @@ def test_an_offer_is_for_one_change() -> None:
     domain = ModuleDomain().with_key()
     host, old = domain.hosts[0], domain.state.newest_key_id
     first, second = granted(host, messages.MakeOffer()), granted(host, messages.MakeOffer(old))
-    assert isinstance(first, messages.OfferResponse)
-    assert isinstance(second, messages.OfferResponse)
+    assert isinstance(first, messages.ProposedSealingKeyResponse)
+    assert isinstance(second, messages.ProposedSealingKeyResponse)
     assert offer.CODEC.decode(first.offer).sealing != offer.CODEC.decode(second.offer).sealing
-    assert refused(host, messages.PromiseSuccessor(domain.propose(RenewHolder(first.offer))), OfferMissing)
+    assert refused(host, messages.PromiseSuccessor(domain.propose(RenewSealingKey(first.offer))), OfferMissing)
     _promise(host, domain.propose(AddDomainKey()))
     assert granted(host, messages.MakeOffer(old)) == second
     assert refused(host, messages.MakeOffer(), PromiseBroken)
@@ -153,7 +153,7 @@ def test_a_key_is_dropped_only_after_its_retirement() -> None:
     early = domain.propose(DropDomainKey(old, domain.offers(old), ()))
     assert refused(host, messages.PromiseSuccessor(early), TooEarly)
     domain.clock.time += 1
-    assert isinstance(granted(host, messages.PromiseSuccessor(early)), messages.PromiseResponse)
+    assert isinstance(granted(host, messages.PromiseSuccessor(early)), messages.InstallPromiseResponse)
 
 
 def test_reinstating_a_key_resets_its_retirement() -> None:
@@ -174,7 +174,7 @@ def test_a_token_for_a_lost_sealing_key_is_not_promised() -> None:
     host = domain.hosts[1]
     before = host.disk.snapshot()
     token = dropping(domain)
-    state_store = open_state_store(FileRootSlot(host.disk, host.randomness), host.disk, host.randomness)
+    state_store = open_state_store(FileRootSecretStorage(host.disk, host.randomness), host.disk, host.randomness)
     state_store.offered_key = None
     state_store.create()
     host.start()
@@ -231,7 +231,7 @@ def _remove(domain: ModuleDomain, leaving: ModuleHost) -> None:
 
 def _promise(host: ModuleHost, token: bytes) -> bytes:
     answer = granted(host, messages.PromiseSuccessor(token))
-    assert isinstance(answer, messages.PromiseResponse)
+    assert isinstance(answer, messages.InstallPromiseResponse)
     return answer.promise
 
 
@@ -243,8 +243,11 @@ def test_a_removed_module_destroys_its_key_and_attests() -> None:
     _remove(domain, leaving)
     before = leaving.module.identity
     answer = granted(leaving, messages.AttestDestruction())
-    assert isinstance(answer, messages.DestructionResponse)
-    assert destruction.verify_attestation(domain.state.domain, answer.attestation) == (before.id, domain.state.version)
+    assert isinstance(answer, messages.SealingKeyDestructionResponse)
+    assert destruction.verify_destruction_attestation(domain.state.domain, answer.attestation) == (
+        before.id,
+        domain.state.version,
+    )
     after = leaving.module.identity
     assert after.sealing.public != before.sealing.public
     with pytest.raises(ValueError, match="released"):
@@ -254,15 +257,15 @@ def test_a_removed_module_destroys_its_key_and_attests() -> None:
     granted(leaving, messages.AttestDestruction())
     assert leaving.module.identity.sealing.public == after.sealing.public
     domain.hosts.remove(leaving)
-    domain.change(RecordDestruction(answer.attestation))
-    assert [one.fate for one in domain.state.holders if one.module == before.id] == [HolderStatus.DESTROYED]
+    domain.change(RecordSealingKeyDestruction(answer.attestation))
+    assert [one.fate for one in domain.state.holders if one.module == before.id] == [SealingKeyStatus.DESTROYED]
     token = domain.propose(AddMember(leaving.member))
     promises = domain.promises(token)
     _catch_up(leaving, domain)
     for host in (*domain.hosts, leaving):
         granted(host, messages.Ingest(token, promises))
     handed = granted(domain.hosts[0], messages.ExportRandomKey(leaving.module.membership.sign_installation_statement()))
-    assert isinstance(handed, messages.ExportedRandomKey)
+    assert isinstance(handed, messages.ExportedTokenKeyResponse)
     granted(leaving, messages.ImportRandomKey(handed.sealed))
     assert (
         leaving.module.membership.installed_domain.keys.keys()
@@ -277,7 +280,7 @@ def test_a_recovery_member_attests_and_keeps_its_key() -> None:
     domain.with_key()
     host = domain.hosts[1]
     before = host.module.identity
-    assert isinstance(granted(host, messages.AttestDestruction()), messages.DestructionResponse)
+    assert isinstance(granted(host, messages.AttestDestruction()), messages.SealingKeyDestructionResponse)
     assert host.module.identity is before
 
 
@@ -300,7 +303,7 @@ def test_a_new_member_waits_for_the_domain_keys() -> None:
 def _catch_up(host: ModuleHost, domain: ModuleDomain) -> None:
     """Install the newest version at a module."""
     state_store = open_state_store(
-        FileRootSlot(domain.hosts[1].disk, host.randomness), domain.hosts[1].disk, host.randomness
+        FileRootSecretStorage(domain.hosts[1].disk, host.randomness), domain.hosts[1].disk, host.randomness
     )
     assert state_store.record is not None
     granted(host, messages.Ingest(state_store.record.token, state_store.record.promises))
@@ -309,8 +312,8 @@ def _catch_up(host: ModuleHost, domain: ModuleDomain) -> None:
 def stranger_says(domain: ModuleDomain, token: bytes) -> bytes:
     """Return the statement of a non-member that it installed the token with this hash."""
     stranger = ModuleHost("stranger", domain, 9).module.identity
-    return followed.INSTALLATION_STATEMENT_CODEC.encode(
-        followed.sign_installation_statement(domain.state.domain, token, stranger.id, stranger.signing)
+    return followed.INSTALL_CONFIRMATION_CODEC.encode(
+        followed.sign_install_confirmation(domain.state.domain, token, stranger.id, stranger.signing)
     )
 
 
@@ -331,12 +334,12 @@ def test_a_single_sealing_key_can_be_renewed() -> None:
     mine = domain.hosts[1].module.identity
     theirs = domain.hosts[0].module.identity
     answer = granted(domain.hosts[1], messages.MakeOffer())
-    assert isinstance(answer, messages.OfferResponse)
-    domain.change(RenewHolder(answer.offer))
+    assert isinstance(answer, messages.ProposedSealingKeyResponse)
+    domain.change(RenewSealingKey(answer.offer))
     assert domain.hosts[0].module.identity.sealing is theirs.sealing
     assert domain.hosts[1].module.identity.sealing is not mine.sealing
     fates = {one.sealing: one.fate for one in domain.state.holders}
-    assert fates[sha256(mine.sealing.public)] is HolderStatus.RENEWED
+    assert fates[sha256(mine.sealing.public)] is SealingKeyStatus.RENEWED
 
 
 def test_a_recovery_member_serves_no_requests() -> None:
@@ -359,7 +362,7 @@ def abandoned(domain: ModuleDomain, token: bytes, *lost: bytes) -> bytes:
 def released(host: ModuleHost, request: bytes) -> bytes:
     """Return the module's release."""
     answer = granted(host, messages.ReleaseSuccessor(request))
-    assert isinstance(answer, messages.ReleaseResponse)
+    assert isinstance(answer, messages.AbandonConfirmationResponse)
     return answer.release
 
 
@@ -380,7 +383,9 @@ def test_one_release_frees_the_others_from_their_promise() -> None:
     assert release.CODEC.decode(mine).had_promised
     assert refused(one, messages.PromiseSuccessor(second, AbandonmentProof(first, request, (mine,))), PromiseBroken)
     abandonment_proof = AbandonmentProof(first, request, (released(other, request),))
-    assert isinstance(granted(one, messages.PromiseSuccessor(second, abandonment_proof)), messages.PromiseResponse)
+    assert isinstance(
+        granted(one, messages.PromiseSuccessor(second, abandonment_proof)), messages.InstallPromiseResponse
+    )
     one.start()
     for host in domain.hosts:
         assert refused(host, messages.PromiseSuccessor(first), Abandoned)
@@ -481,7 +486,7 @@ def test_a_release_of_a_non_member_does_not_count() -> None:
     request = abandoned(domain, first)
     asked = release.CODEC.decode(released(other, request)).abandonment
     stranger = ModuleHost("stranger", domain, 9).module.identity
-    word = release.sign_release(
+    word = release.sign_abandon_confirmation(
         domain.state.domain, domain.hash, asked, stranger.id, stranger.signing, had_promised=False
     )
     abandonment_proof = AbandonmentProof(first, request, (release.CODEC.encode(word),))
@@ -527,8 +532,8 @@ def test_only_a_quorum_abandons_a_token() -> None:
 
 
 def _unsigned(domain: ModuleDomain, token: bytes) -> bytes:
-    approved = APPROVED_CODEC.decode(abandoned(domain, token))
-    return APPROVED_CODEC.encode(ApprovedRequest(approved.request, ()))
+    approved = APPROVED_REQUEST_CODEC.decode(abandoned(domain, token))
+    return APPROVED_REQUEST_CODEC.encode(ApprovedRequest(approved.request, ()))
 
 
 def test_a_majority_can_remove_a_member() -> None:

@@ -9,7 +9,7 @@ import pytest
 
 from keystead.core.domain import change_request, domain_token
 from keystead.core.domain.change_request import (
-    APPROVED_CODEC,
+    APPROVED_REQUEST_CODEC,
     REQUEST_KINDS,
     AbandonToken,
     AddDomainKey,
@@ -25,22 +25,22 @@ from keystead.core.domain.change_request import (
     DiscardDamagedKeys,
     DomainChange,
     DropDomainKey,
-    RecordDestruction,
+    RecordSealingKeyDestruction,
     RecoverDomain,
     ReinstateDomainKey,
     RemoveHost,
     RemoveMember,
     RemoveOperator,
-    RenewHolder,
+    RenewSealingKey,
     RetireDomainKey,
 )
 from keystead.core.domain.placement import Placement, PlacementAttributes
 from keystead.core.domain.quorum import (
-    ROUTINE_REQUEST_KINDS,
+    KEY_ROTATION_REQUEST_KINDS,
+    KeyRotationQuorumRule,
     OperatorThreshold,
     QuorumRules,
     RequestKind,
-    RoutineRequestRule,
     RuleThreshold,
 )
 from keystead.core.domain.state import DomainSettings, Operator, Permission
@@ -68,7 +68,7 @@ SIGNERS = (*OFFICERS, *AUDITORS)
 SUBSETS = [frozenset(one) for one in chain.from_iterable(combinations(SIGNERS, size) for size in range(6))]
 REMOVED, STRANGER = "removed", "stranger"
 DAMAGED = DamagedKey("arn:aws:kms:eu-central-1:111122223333:key/11111111-1111-8111-8111-111111111111", ())
-FOLLOWED = messages.TokenResponse | messages.ReleaseResponse | messages.DiscardDamageResponse
+FOLLOWED = messages.DomainTokenResponse | messages.AbandonConfirmationResponse | messages.DiscardDamageResponse
 
 
 class Commanded:
@@ -94,7 +94,7 @@ class Commanded:
         self.renewal = domain.offers()[0]
         self.offers = domain.offers(self.key(0))
         attested = self.left.call(messages.AttestDestruction())
-        assert isinstance(attested, messages.DestructionResponse)
+        assert isinstance(attested, messages.SealingKeyDestructionResponse)
         self.attestation = attested.attestation
 
     def key(self, number: int) -> DomainKeyId:
@@ -108,7 +108,9 @@ class Commanded:
     def rules(self, routine: int) -> QuorumRules:
         """Return a nested constitutional rule, and a count of officers for each routine change."""
         constitution = RuleThreshold(2, (self.k_of(2, OFFICERS), self.k_of(1, AUDITORS)))
-        own = tuple(RoutineRequestRule(kind, self.k_of(routine, OFFICERS)) for kind in sorted(ROUTINE_REQUEST_KINDS))
+        own = tuple(
+            KeyRotationQuorumRule(kind, self.k_of(routine, OFFICERS)) for kind in sorted(KEY_ROTATION_REQUEST_KINDS)
+        )
         return QuorumRules(constitution, own)
 
     def change_rules(self) -> None:
@@ -117,7 +119,7 @@ class Commanded:
         proposed = host.call(
             messages.Propose(self.domain.approved(ChangeRules(self.rules(1)), "officer", "ben", "dan"))
         )
-        assert isinstance(proposed, messages.TokenResponse)
+        assert isinstance(proposed, messages.DomainTokenResponse)
         self.domain.install(proposed.token)
 
     def _leave(self) -> None:
@@ -149,7 +151,7 @@ class Commanded:
         signatures = [
             change_request.sign_request(signed or request, operators[name].id, keys[name]) for name in signers
         ]
-        approved = APPROVED_CODEC.encode(ApprovedRequest(request, tuple(signatures)))
+        approved = APPROVED_REQUEST_CODEC.encode(ApprovedRequest(request, tuple(signatures)))
         change, ask = change_request.CODEC.decode(request).change, messages.Propose(approved)
         if isinstance(change, AbandonToken):
             ask = messages.ReleaseSuccessor(approved)
@@ -170,8 +172,8 @@ COMMANDS: dict[RequestKind, Callable[[Commanded], DomainChange]] = {
     RequestKind.ABANDON: lambda _: AbandonToken(domain_token.hash_token(b"a token"), ()),
     RequestKind.RECOVER: lambda one: RecoverDomain(one.domain.state.members[:2]),
     RequestKind.REINSTATE_DOMAIN_KEY: lambda one: ReinstateDomainKey(one.key(0)),
-    RequestKind.RENEW_HOLDER: lambda one: RenewHolder(one.renewal),
-    RequestKind.RECORD_DESTRUCTION: lambda one: RecordDestruction(one.attestation),
+    RequestKind.RENEW_HOLDER: lambda one: RenewSealingKey(one.renewal),
+    RequestKind.RECORD_DESTRUCTION: lambda one: RecordSealingKeyDestruction(one.attestation),
     RequestKind.CHANGE_PARAMETERS: lambda _: ChangeParameters(DomainSettings(1)),
     RequestKind.ADD_HOST: lambda one: AddHost(one.newcomer, (one.link,)),
     RequestKind.CHANGE_PLACEMENT: lambda one: ChangePlacement(
@@ -195,7 +197,7 @@ def commanded() -> Commanded:
 def suffices(kind: RequestKind, signers: frozenset[str]) -> bool:
     """Whether these signers suffice, calculated independently of the code under test."""
     officers, auditors = len(signers & set(OFFICERS)), len(signers & set(AUDITORS))
-    return officers >= 1 if kind in ROUTINE_REQUEST_KINDS else officers >= 2 and auditors >= 1
+    return officers >= 1 if kind in KEY_ROTATION_REQUEST_KINDS else officers >= 2 and auditors >= 1
 
 
 def test_every_kind_of_change_is_tested() -> None:
@@ -263,7 +265,7 @@ def test_a_duplicate_signature_counts_once() -> None:
     """It does not invalidate the request."""
     domain = commanded()
     request = domain.request(AddOperator(domain.domain.operators[STRANGER]))
-    assert isinstance(domain.answer(request, *SEVERAL, "ben"), messages.TokenResponse)
+    assert isinstance(domain.answer(request, *SEVERAL, "ben"), messages.DomainTokenResponse)
     short = domain.answer(request, "ben", "ben", "dan")
     assert isinstance(short, ErrorResponse)
     assert short.number == QuorumNotMet.number

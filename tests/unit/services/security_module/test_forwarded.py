@@ -42,7 +42,7 @@ class Forwarding:
     def read(self, after: int = 0) -> tuple[tuple[KeyTransaction, ...], int]:
         """Return what anybody is answered who asks."""
         answer = self.domain.hosts[0].call(messages.ReadForwardedChanges(after))
-        assert isinstance(answer, messages.ForwardedChanges)
+        assert isinstance(answer, messages.ForwardedKeyChangesResponse)
         if answer.changes:
             host = self.domain.hosts[0]
             signed = messages.encode_changes_for_signing(host.module.incarnation, after, answer)

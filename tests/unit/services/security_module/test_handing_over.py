@@ -2,7 +2,11 @@
 
 import base64
 
-from keystead.core.protocols.aws_json.extension import CONFIRM_HANDOVER, HAND_OVER_KEY, REINSTATE_KEY
+from keystead.core.protocols.aws_json.extension import (
+    CONFIRM_HANDOVER_OPERATION,
+    HAND_OVER_KEY_OPERATION,
+    REINSTATE_KEY_OPERATION,
+)
 from keystead.core.tokens import key_token
 from keystead.core.tokens.handover import SEALED_KEY_CODEC
 from keystead.primitives.digest import sha256
@@ -15,11 +19,11 @@ class HandingOver(CopiedDomain):
 
     def hand_over(self) -> bytes:
         """Return the sealed key."""
-        return base64.b64decode(self.execute(HAND_OVER_KEY, self.closed)["SealedKey"])
+        return base64.b64decode(self.execute(HAND_OVER_KEY_OPERATION, self.closed)["SealedKey"])
 
     def confirm(self, sealed_key: bytes) -> None:
         """Have the service delete its copy."""
-        self.execute(CONFIRM_HANDOVER, self.closed, SealedKeyDigest=sha256(sealed_key).hex())
+        self.execute(CONFIRM_HANDOVER_OPERATION, self.closed, SealedKeyDigest=sha256(sealed_key).hex())
 
     def renew(self) -> None:
         """Replace the domain key."""
@@ -33,7 +37,9 @@ class HandingOver(CopiedDomain):
         account, region = "111122223333", self.domain.region
         for sealed_key in sealed_keys:
             for version in SEALED_KEY_CODEC.decode(sealed_key).versions:
-                binding = key_token.build_binding(account, region, self.closed, version.number, "ENCRYPT_DECRYPT")  # type: ignore[arg-type]
+                binding = key_token.build_key_token_associated_data(
+                    account, region, self.closed, version.number, "ENCRYPT_DECRYPT"
+                )  # type: ignore[arg-type]
                 attacker.locked.add((self.closed, binding, version.sealed))
         attacker.attack()
         assert attacker.decrypts(self.ciphertexts[self.kept]) == SECRET_PLAINTEXT
@@ -56,6 +62,6 @@ def test_the_service_and_the_owner_each_have_a_half() -> None:
     thief.attack()
     assert not thief.materials
     returned = base64.b64encode(sealed_key).decode()
-    assert life.execute(REINSTATE_KEY, life.closed, SealedKey=returned)["KeyState"] == "Enabled"
+    assert life.execute(REINSTATE_KEY_OPERATION, life.closed, SealedKey=returned)["KeyState"] == "Enabled"
     blob = base64.b64encode(life.ciphertexts[life.closed]).decode()
     assert base64.b64decode(life.execute("Decrypt", life.closed, CiphertextBlob=blob)["Plaintext"]) == SECRET_PLAINTEXT

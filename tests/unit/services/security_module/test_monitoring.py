@@ -23,7 +23,7 @@ def test_a_module_reports_what_it_did_and_refused() -> None:
     altered = structs.replace(record, attachments={**record.attachments, POLICY_ATTACHMENT: b"{}"})
     body = f'{{"KeyId":"{key}","Plaintext":"AAAA"}}'.encode()
     assert front_end.submit(front_end.item("Encrypt", body, altered))[0].code == "KMSInternalException"
-    module.sign_trail()
+    module.sign_audit_trail()
     found = build_report(module)
     measured = values(found)
     assert found.problem == ""

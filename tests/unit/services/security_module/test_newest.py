@@ -13,7 +13,7 @@ from keystead.identifiers import KeyId
 from keystead.services.security_module.requests import records as newest
 from keystead.services.security_module.requests.records import (
     ROLLBACK_GRACE_MS,
-    UNCONFIRMED_CHANGE_WINDOW_MS,
+    UNCOMMITTED_CHANGE_WINDOW_MS,
     RollbackGuard,
 )
 from tests.simulators.modules import FrontEnd, ModuleDomain, ModuleHost
@@ -85,7 +85,7 @@ def test_a_record_that_is_still_stored_long_after_its_change_counts_without_an_a
     """This is how a module learns the state of keys after a restart."""
     owner = Owner()
     disabled = owner.record
-    owner.domain.clock.time += 2 * UNCONFIRMED_CHANGE_WINDOW_MS
+    owner.domain.clock.time += 2 * UNCOMMITTED_CHANGE_WINDOW_MS
     owner.front_end = FrontEnd(owner.domain)
     assert owner.encrypted(disabled) == "DisabledException"
     assert owner.encrypted(owner.enabled) == OUTDATED_RECORDS_CODE

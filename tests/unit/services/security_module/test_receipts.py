@@ -9,9 +9,9 @@ from msgspec.structs import replace
 from keystead.core.domain.change_request import AddDomainKey, DropDomainKey, RemoveMember, RetireDomainKey
 from keystead.core.keys import receipt as receipts
 from keystead.core.keys.metadata import MultiRegionState, decode_metadata, encode_metadata
-from keystead.core.keys.receipt import ReceiptBody
+from keystead.core.keys.receipt import ShreddingReceiptBody
 from keystead.core.keys.record import apply_key_change
-from keystead.core.protocols.module_session.messages import ReceiptResponse
+from keystead.core.protocols.module_session.messages import ShreddingReceiptResponse
 from keystead.errors import (
     NotPermitted,
     NotShredded,
@@ -42,7 +42,7 @@ def test_a_receipt_lists_the_key_and_every_holder(story: ShreddedKey) -> None:
     body = receipts.verify_receipt(story.receipt(), story.states())
     assert body.key_id == story.key
     assert [(one.version, [key.id for key in one.domain_keys]) for one in body.materials] == [(1, [story.old])]
-    assert body.outstanding_holders == ()
+    assert body.undestroyed_sealing_keys == ()
     assert [(one.slot.name, one.fate.name) for one in body.holders] == [("FILE", "RENEWED")] * 2
 
 
@@ -51,9 +51,9 @@ def test_a_receipt_waits_until_every_escrow_confirmed() -> None:
     domain = MemorySlotDomain()
     story = ShreddedKey(domain).rotate()
     slot = domain.at(0).slot
-    slot.set_revision("module-2")  # as one that does not answer: it may have what it was given before
+    slot.set_escrowed_revision("module-2")  # as one that does not answer: it may have what it was given before
     assert isinstance(story.request_receipt(), NotShredded)
-    slot.set_revision("module-2", slot.revision)
+    slot.set_escrowed_revision("module-2", slot.revision)
     body = receipts.verify_receipt(story.receipt(), story.states())
     assert [(one.slot.name, one.fate.name) for one in body.holders] == [("MEMORY", "RENEWED")] * 2
 
@@ -72,7 +72,7 @@ def test_no_byte_of_a_receipt_may_change(story: ShreddedKey) -> None:
         receipts.verify_receipt(encoded, {})
 
 
-LIES: dict[str, Callable[[ReceiptBody], dict[str, object]]] = {
+LIES: dict[str, Callable[[ShreddingReceiptBody], dict[str, object]]] = {
     "a holder less": lambda body: {"holders": body.holders[1:]},
     "no material, held by nobody": lambda _: {"materials": (), "holders": ()},
     "a domain key that was dropped later": lambda body: {
@@ -144,7 +144,7 @@ def test_there_is_no_receipt_for_a_replica_that_exists_again() -> None:
     vault = story.domain.hosts[0].module.vault
     ended = decode_metadata(vault.open_metadata(story.record.head))
     anew = vault.seal_metadata(encode_metadata(replace(ended, generation=ended.generation + 1, shredded=0)))
-    assert isinstance(story.request_receipt(), ReceiptResponse)
+    assert isinstance(story.request_receipt(), ShreddingReceiptResponse)
     FrontEnd(story.domain).show(anew.head)
     assert isinstance(story.request_receipt(), RecordError)
 
@@ -176,12 +176,12 @@ def test_a_receipt_names_who_can_open_a_recorded_import() -> None:
         domain.clock.time += domain.state.parameters.retirement_ms
         domain.change(DropDomainKey(old, domain.offers(old), ()))
     body = receipts.verify_receipt(collect_receipt(domain, record), verify_domain_states(domain.genesis, domain.tokens))
-    assert [holder.module for holder in body.outstanding_holders] == [left.identity.id]
+    assert [holder.module for holder in body.undestroyed_sealing_keys] == [left.identity.id]
 
 
 def test_only_governors_and_the_coordinator_get_receipts(story: ShreddedKey) -> None:
     """A receipt names the owner of a key."""
-    assert isinstance(story.request_receipt(by=story.domain.keys["carrier"]), ReceiptResponse)
+    assert isinstance(story.request_receipt(by=story.domain.keys["carrier"]), ShreddingReceiptResponse)
     assert isinstance(story.request_receipt(by=story.domain.keys["front-end"]), NotPermitted)
     stranger = OperatorKey.generate(SeededRandomness(5, "stranger"), "stranger")
     assert isinstance(story.request_receipt(by=stranger), UnknownOperator)

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 from keystead.core.keys.metadata import BackingKey, decode_metadata, encode_metadata
 from keystead.core.protocols.aws_json.shapes import OriginType
 from keystead.core.protocols.key_store_requests import BINDING_STATUSES_CODEC, BindingStatus, KeyBinding, verify_request
-from keystead.core.protocols.module_session.messages import BoundKeysReport, ReportBoundKeys
+from keystead.core.protocols.module_session.messages import KeyStoreKeyStatesResponse, ReportBoundKeys
 from keystead.core.protocols.signed import get_active_member_keys
 from tests.simulators.modules import FrontEnd, ModuleDomain
 
@@ -32,7 +32,7 @@ class Tied:
     def told(self, *keys: tuple[KeyBinding, bytes]) -> tuple[BindingStatus, ...]:
         """Return what the module tells, in an order that the key store service takes."""
         answer = self.domain.hosts[0].call(ReportBoundKeys(keys))
-        assert isinstance(answer, BoundKeysReport)
+        assert isinstance(answer, KeyStoreKeyStatesResponse)
         request = verify_request(answer.request, get_active_member_keys(self.domain.state), self.domain.clock.now())
         assert request.task == "reconcile"
         return BINDING_STATUSES_CODEC.decode(request.content)

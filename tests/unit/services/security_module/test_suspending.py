@@ -11,8 +11,12 @@ from keystead.core.domain.change_request import AddDomainKey
 from keystead.core.keys import receipt as receipts
 from keystead.core.keys.metadata import KeyMetadata, Suspension, decode_metadata, encode_metadata
 from keystead.core.keys.next_state import build_token_digest_fields
-from keystead.core.keys.record import KeyRecord, TokenChange, apply_key_change
-from keystead.core.protocols.aws_json.extension import DESCRIBE_SUSPENSION, REINSTATE_KEY, SUSPEND_KEY
+from keystead.core.keys.record import KeyRecord, KeyTokenChange, apply_key_change
+from keystead.core.protocols.aws_json.extension import (
+    DESCRIBE_SUSPENSION_OPERATION,
+    REINSTATE_KEY_OPERATION,
+    SUSPEND_KEY_OPERATION,
+)
 from keystead.core.protocols.module_session.messages import (
     AttestDue,
     EndDue,
@@ -43,16 +47,19 @@ class SuspendingLife(CopiedDomain):
     def suspend(self, key: KeyId | None = None) -> None:
         """Suspend a key, by default the closed one."""
         sent = base64.b64encode(public_key()).decode()
-        assert self.execute(SUSPEND_KEY, key or self.closed, PublicKey=sent)["SuspensionStatus"] == "SUSPEND_PENDING"
+        assert (
+            self.execute(SUSPEND_KEY_OPERATION, key or self.closed, PublicKey=sent)["SuspensionStatus"]
+            == "SUSPEND_PENDING"
+        )
 
     def reinstate(self, key: KeyId | None = None) -> None:
         """Reinstate the key."""
         sent = base64.b64encode(private_key()).decode()
-        assert self.execute(REINSTATE_KEY, key or self.closed, PrivateKey=sent)["KeyState"] == "Enabled"
+        assert self.execute(REINSTATE_KEY_OPERATION, key or self.closed, PrivateKey=sent)["KeyState"] == "Enabled"
 
     def suspension(self) -> str:
         """Return the status of the suspension."""
-        return self.execute(DESCRIBE_SUSPENSION, self.closed)["SuspensionStatus"]
+        return self.execute(DESCRIBE_SUSPENSION_OPERATION, self.closed)["SuspensionStatus"]
 
     def renew(self) -> None:
         """Complete a rotation: add a domain key, rewrap everything, drop the old one."""
@@ -84,7 +91,7 @@ class SuspendingLife(CopiedDomain):
     def lock_key(self) -> bytes:
         """Return the key that the owner unwraps."""
         suspended = self.suspended()
-        with wrapping.unwrap_for_owner(private_key(), suspended.lock, suspended.holder) as key:
+        with wrapping.unwrap_suspension_key(private_key(), suspended.lock, suspended.holder) as key:
             return bytes(key.view)
 
     def locked(self) -> dict[int, bytes]:
@@ -92,7 +99,7 @@ class SuspendingLife(CopiedDomain):
         metadata, domain_keys = self.key_metadata(), self.domain.hosts[0].module.domain_keys
         found = {}
         for version, token in self.record.tokens.items():
-            binding = key_token.build_binding(
+            binding = key_token.build_key_token_associated_data(
                 metadata.account, metadata.region, metadata.key_id, version, metadata.usage
             )
             with domain_keys.open(SealedContentType.SUSPENDED_KEY_TOKEN, token, binding) as content:
@@ -104,7 +111,8 @@ class SuspendingLife(CopiedDomain):
         vault = self.domain.hosts[0].module.vault
         metadata = decode_metadata(vault.open_metadata(record.head))
         named = build_token_digest_fields(
-            metadata, tuple([TokenChange(version, vault.newest_domain_key, token) for version, token in tokens.items()])
+            metadata,
+            tuple([KeyTokenChange(version, vault.newest_domain_key, token) for version, token in tokens.items()]),
         )
         sealed = vault.seal_metadata(encode_metadata(msgspec.structs.replace(metadata, **named, **fields)))
         return KeyRecord(sealed.head, tokens, record.attachments)
@@ -211,8 +219,11 @@ def test_a_suspended_key_cannot_be_used(life: SuspendingLife) -> None:
         "GenerateDataKeyPairWithoutPlaintext": ("DisabledException", {"KeyPairSpec": "ECC_NIST_P256"}),
         "RotateKeyOnDemand": ("DisabledException", {}),
         "EnableKey": ("KMSInvalidStateException", {}),
-        SUSPEND_KEY: ("KMSInvalidStateException", {"PublicKey": base64.b64encode(public_key("mallory")).decode()}),
-        REINSTATE_KEY: ("ValidationException", {"PrivateKey": theirs}),
+        SUSPEND_KEY_OPERATION: (
+            "KMSInvalidStateException",
+            {"PublicKey": base64.b64encode(public_key("mallory")).decode()},
+        ),
+        REINSTATE_KEY_OPERATION: ("ValidationException", {"PrivateKey": theirs}),
     }
     codes = {name: life.outcome(name, life.closed, **members).code for name, (_, members) in refused.items()}
     assert codes == {name: code for name, (code, _) in refused.items()}
@@ -304,10 +315,10 @@ def test_a_key_is_reinstated_only_from_its_own_tokens(life: SuspendingLife) -> N
     for how, tokens in spoiled.items():
         record = msgspec.structs.replace(resting, tokens=tokens)
         assert life.domain.rewrapped(record).refusal_number == RecordError.number, how
-        assert life.outcome(REINSTATE_KEY, life.closed, record, PrivateKey=sent).code == INTERNAL, how
+        assert life.outcome(REINSTATE_KEY_OPERATION, life.closed, record, PrivateKey=sent).code == INTERNAL, how
         forged = life.forged(resting, tokens)
         refusals = {INTERNAL, "ValidationException"}  # the lock is another one than that of the tokens
-        assert life.outcome(REINSTATE_KEY, life.closed, forged, PrivateKey=sent).code in refusals, how
+        assert life.outcome(REINSTATE_KEY_OPERATION, life.closed, forged, PrivateKey=sent).code in refusals, how
     assert life.record == resting
     life.reinstate()
     assert life.decrypted(life.ciphertexts[life.closed]) == SECRET_PLAINTEXT
@@ -319,7 +330,7 @@ def test_suspended_and_regular_tokens_are_not_interchangeable(life: SuspendingLi
     as_ordinary = life.forged(life.record, life.record.tokens, suspended=None)
     as_suspended = life.forged(kept, kept.tokens, suspended=life.suspended())
     assert life.outcome("Encrypt", life.closed, as_ordinary, Plaintext=MESSAGE).code == INTERNAL
-    assert life.outcome(SUSPEND_KEY, life.closed, as_ordinary, PublicKey=sent).code == INTERNAL
+    assert life.outcome(SUSPEND_KEY_OPERATION, life.closed, as_ordinary, PublicKey=sent).code == INTERNAL
     life.change(AddDomainKey())
     for record in (as_ordinary, as_suspended, msgspec.structs.replace(kept, tokens=life.record.tokens)):
         assert life.domain.rewrapped(record).refusal_number == RecordError.number
@@ -357,7 +368,7 @@ def test_a_suspended_key_can_be_shredded(life: SuspendingLife, end: Callable[[Su
     assert left_behind == [
         (version, sha256(token), [life.old, second]) for version, token in life.record.tokens.items()
     ]
-    assert (body.key_id, body.outstanding_holders) == (life.closed, ())
+    assert (body.key_id, body.undestroyed_sealing_keys) == (life.closed, ())
     attacker = life.attacker()
     attacker.owners.add(private_key())
     attacker.attack()
@@ -383,5 +394,5 @@ def test_no_secret_outlives_the_request() -> None:
     for owner, code in (("mallory", "ValidationException"), ("alice", "")):
         sent = base64.b64encode(private_key(owner))
         secrets |= {private_key(owner), sent}
-        assert life.outcome(REINSTATE_KEY, life.closed, PrivateKey=sent.decode()).code == code
+        assert life.outcome(REINSTATE_KEY_OPERATION, life.closed, PrivateKey=sent.decode()).code == code
         assert not found()

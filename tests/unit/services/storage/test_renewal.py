@@ -5,12 +5,12 @@ import asyncio
 import pytest
 
 from keystead.core.identities.store import SealingKeyPurpose
-from keystead.core.objects.buckets import Bucket, open_bucket, seal_bucket
-from keystead.core.protocols.authentication import ResealRecordsRequest
+from keystead.core.objects.buckets import Bucket, decrypt_bucket_record, encrypt_bucket_record
+from keystead.core.protocols.authentication import ResealBucketRecordsRequest
 from keystead.errors import PeerUnavailable, SealError, ServiceError
-from keystead.services.authentication.record_resealing import RecordResealer
+from keystead.services.authentication.record_resealing import BucketRecordReencrypter
 from keystead.services.storage.bucket_records import BucketRecordStore
-from keystead.services.storage.record_renewal import BucketRecordResealer
+from keystead.services.storage.record_renewal import BucketRecordReencryptor
 from keystead.services.storage.ttl_cache import TtlCache
 from tests.simulators.parties import person
 from tests.simulators.simulated_host import DEFAULT_TIME_MS, SettableClock
@@ -75,16 +75,16 @@ class Installation:
         self.domain.set_operators(self.host.person, self.storage)
         self.host.start().credentials.create_root(ACCOUNT)
         self.host.follow()
-        self.sealing = RecordResealer(lambda: self.keys, SEEDED_RANDOMNESS)
+        self.sealing = BucketRecordReencrypter(lambda: self.keys, SEEDED_RANDOMNESS)
         self.store = Store()
         for name in NAMES:
-            self.store.objects[name] = seal_bucket(self.bucket(name), self.keys, SEEDED_RANDOMNESS)
-        self.renewal = BucketRecordResealer(self.store, records_of(self.store), self.renew)
+            self.store.objects[name] = encrypt_bucket_record(self.bucket(name), self.keys, SEEDED_RANDOMNESS)
+        self.renewal = BucketRecordReencryptor(self.store, records_of(self.store), self.renew)
 
     @property
     def keys(self):
         """The present keys of buckets."""
-        return self.host.credentials.without_identities.bucket_keys
+        return self.host.credentials.store_without_identities.bucket_keys
 
     def bucket(self, name):
         """Return the record of a bucket."""
@@ -92,7 +92,7 @@ class Installation:
 
     async def renew(self, generation, records):
         """Ask the authentication service."""
-        return self.sealing.reseal(ResealRecordsRequest(generation, tuple(records)), self.storage.operator.id)
+        return self.sealing.reseal(ResealBucketRecordsRequest(generation, tuple(records)), self.storage.operator.id)
 
     def look(self, now):
         """Have both services look for news."""
@@ -120,10 +120,16 @@ def test_a_former_key_ends_when_no_record_needs_it():
     assert installation.generations() == [2]
     assert installation.store.writes == len(NAMES)
     for name in NAMES:
-        assert open_bucket(installation.store.objects[name], name, installation.keys) == installation.bucket(name)
-        assert open_bucket(installation.store.objects[name], name, first) == installation.bucket(name)  # in a backup
+        assert decrypt_bucket_record(installation.store.objects[name], name, installation.keys) == installation.bucket(
+            name
+        )
+        assert decrypt_bucket_record(installation.store.objects[name], name, first) == installation.bucket(
+            name
+        )  # in a backup
     with pytest.raises(SealError):
-        open_bucket(seal_bucket(installation.bucket("false"), first, SEEDED_RANDOMNESS), "false", installation.keys)
+        decrypt_bucket_record(
+            encrypt_bucket_record(installation.bucket("false"), first, SEEDED_RANDOMNESS), "false", installation.keys
+        )
 
 
 def test_a_storage_service_that_is_away_keeps_its_key():
@@ -132,7 +138,7 @@ def test_a_storage_service_that_is_away_keeps_its_key():
     installation.look(DEFAULT_TIME_MS)
     other = person("other-storage")
     installation.domain.set_operators(installation.host.person, installation.storage, other)
-    installation.sealing.reseal(ResealRecordsRequest(1, ()), other.operator.id)
+    installation.sealing.reseal(ResealBucketRecordsRequest(1, ()), other.operator.id)
     installation.host.credentials.replace_keys([SealingKeyPurpose.BUCKETS], DEFAULT_TIME_MS)
     for _ in range(3):
         installation.look(DEFAULT_TIME_MS + 60 * MINUTE)
@@ -153,7 +159,9 @@ def test_what_a_client_changes_meanwhile_stays():
         found = await get(name)
         if name.endswith(NAMES[70]):
             changed = Bucket(name=NAMES[70], account=ACCOUNT, region="us-east-1", created=2)
-            installation.store.objects[NAMES[70]] = seal_bucket(changed, installation.keys, SEEDED_RANDOMNESS, found[0])
+            installation.store.objects[NAMES[70]] = encrypt_bucket_record(
+                changed, installation.keys, SEEDED_RANDOMNESS, found[0]
+            )
         return found
 
     installation.store.get = overtaken
@@ -163,7 +171,7 @@ def test_what_a_client_changes_meanwhile_stays():
     installation.look(DEFAULT_TIME_MS)
     installation.look(DEFAULT_TIME_MS + 10 * MINUTE)
     assert installation.generations() == [2]
-    assert open_bucket(installation.store.objects[NAMES[70]], NAMES[70], installation.keys).created == 2
+    assert decrypt_bucket_record(installation.store.objects[NAMES[70]], NAMES[70], installation.keys).created == 2
 
 
 def test_an_authentication_service_of_version_0_2_is_left_alone():
@@ -177,7 +185,7 @@ def test_an_authentication_service_of_version_0_2_is_left_alone():
             asked.set()
             raise PeerUnavailable("closed")
 
-        renewal = BucketRecordResealer(installation.store, records_of(installation.store), refused)
+        renewal = BucketRecordReencryptor(installation.store, records_of(installation.store), refused)
         running = asyncio.create_task(renewal.run(problems.append))
         await asked.wait()
         running.cancel()

@@ -10,8 +10,8 @@ from keystead.core.objects.data_keys import render_tagging_document
 from keystead.core.objects.documents import encode_document
 from keystead.core.objects.lifecycle import TagFilter, find_expiration_rule_ids, find_tag_filters
 from keystead.errors import ServiceError
-from keystead.services.storage.null_versions import VersionStack
-from keystead.services.storage.store_products import StoreProduct, recognize_product
+from keystead.services.storage.null_versions import ObjectVersions
+from keystead.services.storage.store_products import StoreProduct, detect_object_store_product
 from keystead.services.storage.versions import StoredVersion
 from tests.simulators.object_store import SimObjectStore, StoreResponse
 from tests.unit.services.storage.test_objects import within
@@ -36,7 +36,7 @@ def at(second):
     ],
 )
 def test_a_store_is_recognized_by_its_response(headers, product):
-    assert recognize_product(headers) is product
+    assert detect_object_store_product(headers) is product
 
 
 @pytest.mark.parametrize(
@@ -53,7 +53,7 @@ def test_the_current_version_stays_if_seaweedfs_would_skip_the_null_version(null
         StoredVersion("6new", is_latest=True, is_delete_marker=False, modified=at(3)),
         StoredVersion("7old", is_latest=False, is_delete_marker=False, modified=at(1)),
     ]
-    stack = VersionStack(folder, at(null_second))
+    stack = ObjectVersions(folder, at(null_second))
     if is_refused:
         with pytest.raises(ServiceError, match="cannot make the version with the ID null current"):
             stack.check_deletion("6new", deleted)

@@ -28,15 +28,15 @@ def test_the_slowest_client_gives_way():
     clock, slow, fast, another = SettableClock(), Client(), Client(), Client()
     transfers = TransferLimiter(clock, max_transfers=2)
     with ExitStack() as running:
-        running.enter_context(transfers.begin(slow)).add_bytes(MEBIBYTE)
-        quick = running.enter_context(transfers.begin(fast))
+        running.enter_context(transfers.track_transfer(slow)).add_bytes(MEBIBYTE)
+        quick = running.enter_context(transfers.track_transfer(fast))
         quick.add_bytes(100 * MEBIBYTE)
         with pytest.raises(ServiceError, match="SlowDown"):  # it has just begun
-            running.enter_context(transfers.begin(another))
+            running.enter_context(transfers.track_transfer(another))
         clock.time += 10_000
-        running.enter_context(transfers.begin(another))
+        running.enter_context(transfers.track_transfer(another))
         assert (slow.is_gone, fast.is_gone, another.is_gone) == (True, False, False)
         with pytest.raises(ServiceError, match="SlowDown"):
-            running.enter_context(transfers.begin(Client()))
-    with transfers.begin(Client()), transfers.begin(Client()):
+            running.enter_context(transfers.track_transfer(Client()))
+    with transfers.track_transfer(Client()), transfers.track_transfer(Client()):
         assert not another.is_gone

@@ -13,7 +13,7 @@ from typing import Final
 
 import msgspec
 
-from keystead.admin.objects.store_check.scratch_bucket import ScratchBucket, StoreResponse, require_condition
+from keystead.admin.objects.store_check.scratch_bucket import ScratchBucket, StoreResponse, fail_check_unless
 from keystead.core.objects.data_keys import ENVELOPE_HEADER, parse_tagging_document
 from keystead.core.objects.key_encoding import MAX_STORED_NAME_BYTES, encode_object_key
 from keystead.core.objects.layout import MIN_PART_BYTES
@@ -65,31 +65,31 @@ class StoreCheck(msgspec.Struct, frozen=True):
 
 def _expect_headers(response: StoreResponse, expected: Mapping[str, str]) -> None:
     changed = [name for name, value in expected.items() if response.headers.get(name) != value]
-    require_condition(not changed, f"these headers were lost or changed: {', '.join(changed)}")
+    fail_check_unless(not changed, f"these headers were lost or changed: {', '.join(changed)}")
     described = {name.lower() for name in response.headers if name.lower().startswith("x-amz-meta-")}
-    require_condition(
+    fail_check_unless(
         described <= expected.keys(), f"metadata was added: {', '.join(sorted(described - expected.keys()))}"
     )
 
 
 async def _expect_tags(bucket: ScratchBucket, key: str, tags: Mapping[str, str]) -> None:
-    require_condition(
+    fail_check_unless(
         parse_tagging_document(await bucket.read(key, "tagging") or b"<None/>") == tags, "the object has other tags"
     )
     for method in ("HEAD", "GET"):
         count = (await bucket.request(method, key)).headers.get("x-amz-tagging-count")
-        require_condition(count == str(len(tags)), f"the response to {method} does not count the tags")
+        fail_check_unless(count == str(len(tags)), f"the response to {method} does not count the tags")
 
 
 async def _check_consistency(bucket: ScratchBucket) -> None:
     for content in (b"first", b"second"):
         await bucket.put("fresh", content)
-        require_condition(await bucket.read("fresh") == content, "a read did not return what had just been written")
-        require_condition(
+        fail_check_unless(await bucket.read("fresh") == content, "a read did not return what had just been written")
+        fail_check_unless(
             await bucket.list_keys("fresh") == ["fresh"], "a listing lacked an object that had just been written"
         )
     await bucket.request("DELETE", "fresh")
-    require_condition(
+    fail_check_unless(
         await bucket.read("fresh") is None and not await bucket.list_keys("fresh"), "a deleted object was there"
     )
 
@@ -103,10 +103,10 @@ async def _check_unusual_object_names(bucket: ScratchBucket) -> None:
     )
     for name in names:
         await bucket.put(name, name.encode())
-    require_condition(
+    fail_check_unless(
         [await bucket.read(name) for name in names] == [name.encode() for name in names], "names were confused"
     )
-    require_condition(await bucket.list_keys("n") == names, "a listing had other names, or another order")
+    fail_check_unless(await bucket.list_keys("n") == names, "a listing had other names, or another order")
 
 
 async def _check_headers_preserved(bucket: ScratchBucket) -> None:
@@ -123,19 +123,19 @@ async def _check_tags(bucket: ScratchBucket) -> None:
 async def _check_ranges(bucket: ScratchBucket) -> None:
     headers = {"range": "bytes=2-4", "if-match": (await bucket.put("range", b"0123456789")).etag}
     response = await bucket.request("GET", "range", "", headers)
-    require_condition(
+    fail_check_unless(
         (response.status, response.body) == (HTTPStatus.PARTIAL_CONTENT, b"234"), "the range was not returned"
     )
     await bucket.put("range", b"replacement")
     response = await bucket.request("GET", "range", "", headers, tolerated=_CONDITION_FAILED_STATUSES)
-    require_condition(response.status in _CONDITION_FAILED_STATUSES, "If-Match was ignored")
+    fail_check_unless(response.status in _CONDITION_FAILED_STATUSES, "If-Match was ignored")
 
 
 async def _check_conditional_put(bucket: ScratchBucket) -> None:
     first = await bucket.put("conditional", b"first", {"if-none-match": "*"})
     for condition in _FAILING_PRECONDITION_HEADERS:
         await bucket.request("PUT", "conditional", "", condition, b"wrong", _CONDITION_FAILED_STATUSES)
-        require_condition(await bucket.read("conditional") == b"first", f"{next(iter(condition))} was ignored")
+        fail_check_unless(await bucket.read("conditional") == b"first", f"{next(iter(condition))} was ignored")
     await bucket.put("conditional", b"second", {"if-match": first.etag})
 
 
@@ -149,10 +149,10 @@ async def _check_concurrent_conditional_puts(bucket: ScratchBucket) -> None:
             results = await asyncio.gather(*[_try_put(bucket, path, content, condition) for content in contents])
             winners = [content for content, has_won in zip(contents, results, strict=True) if has_won]
             stored, etag = await bucket.store.get(path)
-            require_condition(len(winners) <= 1, f"{len(winners)} concurrent writes with one condition succeeded")
-            require_condition(winners in ([], [stored]), "a write that failed replaced the one that succeeded")
+            fail_check_unless(len(winners) <= 1, f"{len(winners)} concurrent writes with one condition succeeded")
+            fail_check_unless(winners in ([], [stored]), "a write that failed replaced the one that succeeded")
             successes += len(winners)
-    require_condition(successes, "all concurrent writes failed")
+    fail_check_unless(successes, "all concurrent writes failed")
 
 
 async def _try_put(bucket: ScratchBucket, path: str, content: bytes, condition: Mapping[str, str]) -> bool:
@@ -170,37 +170,37 @@ async def _check_multipart(bucket: ScratchBucket) -> None:
     first, upload = b"p" * MIN_PART_BYTES, await bucket.begin_upload("parts", _SAMPLE_HEADERS)
     await bucket.request("PUT", "parts", f"partNumber=2&{upload}", body=b"to be replaced")
     completion = await bucket.upload_parts("parts", upload, first, b"last")
-    require_condition(("parts", upload) in await bucket.list_uploads(), "an unfinished upload was not listed")
-    require_condition(
+    fail_check_unless(("parts", upload) in await bucket.list_uploads(), "an unfinished upload was not listed")
+    fail_check_unless(
         f">{MIN_PART_BYTES}<".encode() in (await bucket.read("parts", upload) or b""), "a part was not listed"
     )
     await bucket.request("POST", "parts", upload, body=completion)
     response = await bucket.request("GET", "parts")
-    require_condition(response.body == first + b"last", "the object does not consist of its parts")
+    fail_check_unless(response.body == first + b"last", "the object does not consist of its parts")
     _expect_headers(response, _SAMPLE_HEADERS)
     await bucket.request("DELETE", "aborted", await bucket.begin_upload("aborted"))
-    require_condition(not await bucket.list_uploads(), "a completed or aborted upload was still listed")
+    fail_check_unless(not await bucket.list_uploads(), "a completed or aborted upload was still listed")
 
 
 async def _check_lifecycle(bucket: ScratchBucket) -> None:
     rule = {"ID": "check", "Status": "Enabled", "Filter": {"Prefix": "expiring/"}, "Expiration": {"Days": 1}}
-    await bucket.configure("", "lifecycle", "LifecycleConfiguration", {"Rule": rule})
-    require_condition(b"expiring/" in (await bucket.read("", "lifecycle") or b""), "the rule was not kept")
+    await bucket.put_subresource("", "lifecycle", "LifecycleConfiguration", {"Rule": rule})
+    fail_check_unless(b"expiring/" in (await bucket.read("", "lifecycle") or b""), "the rule was not kept")
 
 
-async def _check_conditional_completion(bucket: ScratchBucket) -> None:
+async def _check_conditional_multipart_completion(bucket: ScratchBucket) -> None:
     await bucket.put("completed", b"first")
     for condition in _FAILING_PRECONDITION_HEADERS:
         upload = await bucket.begin_upload("completed")
         completion = await bucket.upload_parts("completed", upload, b"wrong")
         await bucket.request("POST", "completed", upload, condition, completion, _CONDITION_FAILED_STATUSES)
-        require_condition(await bucket.read("completed") == b"first", f"{next(iter(condition))} was ignored")
+        fail_check_unless(await bucket.read("completed") == b"first", f"{next(iter(condition))} was ignored")
 
 
 async def _check_conditional_delete(bucket: ScratchBucket) -> None:
     await bucket.put("deleted", b"first")
     await bucket.request("DELETE", "deleted", "", {"if-match": _MISMATCHED_ETAG}, tolerated=_CONDITION_FAILED_STATUSES)
-    require_condition(await bucket.read("deleted") == b"first", "if-match was ignored")
+    fail_check_unless(await bucket.read("deleted") == b"first", "if-match was ignored")
 
 
 async def _check_upload_tags(bucket: ScratchBucket) -> None:
@@ -219,14 +219,14 @@ async def _check_versions(bucket: ScratchBucket) -> None:
     await bucket.set_versioning("Enabled")
     first, second = await bucket.put("key", b"first"), await bucket.put("key", b"second")
     marker = await bucket.request("DELETE", "key")
-    require_condition(await bucket.read("key") is None, "a delete marker did not hide the object")
+    fail_check_unless(await bucket.read("key") is None, "a delete marker did not hide the object")
     queries = [marker.version_query, second.version_query, first.version_query, "versionId=null"]
-    require_condition(
+    fail_check_unless(
         {query for _, query in await bucket.list_versions()} == set(queries), "the listing has other versions"
     )
     for query, uncovered in zip(queries, (b"second", b"first", b"null", None), strict=True):
         await bucket.request("DELETE", "key", query)
-        require_condition(
+        fail_check_unless(
             await bucket.read("key") == uncovered, "deleting the newest version did not restore the one before"
         )
 
@@ -243,31 +243,31 @@ async def _check_null_delete_marker(bucket: ScratchBucket) -> None:
     await bucket.request("DELETE", "marked")
     await bucket.set_versioning("Enabled")
     second = await bucket.put("marked", b"second")
-    require_condition(
+    fail_check_unless(
         await bucket.read("marked") == b"second", "the delete marker hides an object that was written after it"
     )
     for query in (second.version_query, "versionId=null"):
         await bucket.request("DELETE", "marked", query)
-    require_condition(await bucket.read("marked") == b"first", "the delete marker cannot be deleted")
+    fail_check_unless(await bucket.read("marked") == b"first", "the delete marker cannot be deleted")
 
 
 async def _check_null_version(bucket: ScratchBucket) -> None:
     for status, content in (("Enabled", b"first"), ("Suspended", b"null")):
         await bucket.set_versioning(status)
         await bucket.put("ordered", content)
-        require_condition(await bucket.read("ordered") == content, "the newest version is not the current one")
+        fail_check_unless(await bucket.read("ordered") == content, "the newest version is not the current one")
     await bucket.set_versioning("Enabled")
     await bucket.request("DELETE", "ordered", (await bucket.put("ordered", b"third")).version_query)
-    require_condition(
+    fail_check_unless(
         await bucket.read("ordered") == b"null", "an older version became current instead of the version null"
     )
 
 
 async def _expect_locked(bucket: ScratchBucket, key: str, version_query: str) -> None:
     response = await bucket.request("HEAD", key, version_query)
-    require_condition(is_locked(response.headers, HostClock().now()), "HeadObject does not show the lock")
+    fail_check_unless(is_locked(response.headers, HostClock().now()), "HeadObject does not show the lock")
     await bucket.request("DELETE", key, version_query, tolerated=_DENIED_STATUSES)
-    require_condition(await bucket.read(key, version_query) is not None, "a locked version was deleted")
+    fail_check_unless(await bucket.read(key, version_query) is not None, "a locked version was deleted")
 
 
 async def _check_legal_hold(bucket: ScratchBucket) -> None:
@@ -280,7 +280,7 @@ async def _check_retention(bucket: ScratchBucket) -> None:
     until = (datetime.fromtimestamp(HostClock().now() // 1000, UTC) + _RETENTION_PERIOD).strftime("%Y-%m-%dT%H:%M:%SZ")
     version_query = (await bucket.put("retained", b"content")).version_query
     retention = {"Mode": "GOVERNANCE", "RetainUntilDate": until}
-    await bucket.configure("retained", f"retention&{version_query}", "Retention", retention)
+    await bucket.put_subresource("retained", f"retention&{version_query}", "Retention", retention)
     await _expect_locked(bucket, "retained", version_query)
 
 
@@ -304,7 +304,10 @@ CHECKS: Final = (
     StoreCheck(S3Feature.OBJECTS, "multipart uploads are listed, completed and aborted", _check_multipart),
     StoreCheck(S3Feature.OBJECTS, "a lifecycle rule is accepted", _check_lifecycle),
     StoreCheck(
-        S3Feature.CONDITIONS, "CompleteMultipartUpload honours conditions", _check_conditional_completion, _CEPH
+        S3Feature.CONDITIONS,
+        "CompleteMultipartUpload honours conditions",
+        _check_conditional_multipart_completion,
+        _CEPH,
     ),
     StoreCheck(S3Feature.CONDITIONS, "DeleteObject honours If-Match", _check_conditional_delete, _CEPH),
     StoreCheck(S3Feature.UPLOAD_TAGS, "the completed object has the upload's tags", _check_upload_tags, _CEPH),

@@ -18,10 +18,10 @@ from keystead.primitives.randomness import SystemRandomness
 from keystead.services.storage.object_store import ObjectStore, StoreError
 
 BUCKET_PREFIX: Final = "keystead-check-"
-_VERSIONED_FEATURES: Final = (S3Feature.VERSIONING, S3Feature.SUSPENSION, S3Feature.LOCKS)
+_FEATURES_THAT_NEED_VERSIONING: Final = (S3Feature.VERSIONING, S3Feature.SUSPENSION, S3Feature.LOCKS)
 
 
-class Outcome(StrEnum):
+class CheckOutcome(StrEnum):
     """The result of a check, ordered from best to worst. A feature's result is the worst result of its checks."""
 
     SAFE = "safe"
@@ -38,7 +38,7 @@ class CheckResult(msgspec.Struct, frozen=True):
 
     feature: str
     behaviour: str
-    outcome: Outcome
+    outcome: CheckOutcome
     detail: str = ""
 
 
@@ -48,7 +48,7 @@ class StoreReport(msgspec.Struct, frozen=True):
     product: str
     usable: bool
     """Whether the storage service can keep objects there at all."""
-    features: dict[str, Outcome]
+    features: dict[str, CheckOutcome]
     checks: list[CheckResult]
     buckets_left: list[str]
     """Temporary buckets that could not be deleted."""
@@ -64,7 +64,9 @@ def check_store(url: str, signer: Signer, *, as_json: bool) -> int:
         print_lines(*_format_report(report))
     for name in report.buckets_left:
         print_message(f"could not delete the temporary bucket {name}; delete it with the store's own tools")
-    return ExitStatus.DONE if report.usable and Outcome.UNSAFE not in report.features.values() else ExitStatus.FAILED
+    return (
+        ExitStatus.DONE if report.usable and CheckOutcome.UNSAFE not in report.features.values() else ExitStatus.FAILED
+    )
 
 
 def _check_url(url: str) -> None:
@@ -89,10 +91,10 @@ async def run_checks(store: ObjectStore) -> StoreReport:
     finally:
         await store.close()
     features = {
-        feature.value: max((r.outcome for r in results if r.feature == feature.value), key=list(Outcome).index)
+        feature.value: max((r.outcome for r in results if r.feature == feature.value), key=list(CheckOutcome).index)
         for feature in S3Feature
     }
-    usable = features[S3Feature.OBJECTS.value] is Outcome.SAFE
+    usable = features[S3Feature.OBJECTS.value] is CheckOutcome.SAFE
     return StoreReport(store.product.value, usable, features, results, buckets_left)
 
 
@@ -128,7 +130,9 @@ async def _check_feature(store: ObjectStore, feature: S3Feature, buckets_left: l
         for check in checks:
             results.append(await _run_check(check, bucket))  # noqa: PERF401 - an interruption keeps the earlier ones
     finally:
-        has_versions = feature in _VERSIONED_FEATURES and any(r.outcome is not Outcome.UNSUPPORTED for r in results)
+        has_versions = feature in _FEATURES_THAT_NEED_VERSIONING and any(
+            r.outcome is not CheckOutcome.UNSUPPORTED for r in results
+        )
         try:
             await bucket.delete(has_versions=has_versions or has_locks, has_locks=has_locks)
         except ServiceError:
@@ -140,14 +144,14 @@ async def _run_check(check: StoreCheck, bucket: ScratchBucket) -> CheckResult:
     feature, product = check.feature.value, bucket.store.product
     if product is check.handled_for:  # not tried: some of these faults leave a bucket that cannot be deleted
         detail = f"known fault of {product.value}, which the storage service avoids or refuses"
-        return CheckResult(feature, check.behaviour, Outcome.LIMITED, detail)
+        return CheckResult(feature, check.behaviour, CheckOutcome.LIMITED, detail)
     try:
         await check.run(bucket)
     except CheckFailed as failure:
-        return CheckResult(feature, check.behaviour, Outcome.UNSAFE, str(failure))
+        return CheckResult(feature, check.behaviour, CheckOutcome.UNSAFE, str(failure))
     except ServiceError as error:
         return _describe_error(check, error)
-    return CheckResult(feature, check.behaviour, Outcome.SAFE)
+    return CheckResult(feature, check.behaviour, CheckOutcome.SAFE)
 
 
 def _describe_error(check: StoreCheck, error: ServiceError) -> CheckResult:
@@ -155,7 +159,7 @@ def _describe_error(check: StoreCheck, error: ServiceError) -> CheckResult:
     # the feature.
     wrong_results = (HTTPStatus.NOT_FOUND, HTTPStatus.PRECONDITION_FAILED)
     is_refusal = isinstance(error, StoreError) and error.status not in wrong_results
-    outcome = Outcome.UNSUPPORTED if is_refusal else Outcome.UNSAFE
+    outcome = CheckOutcome.UNSUPPORTED if is_refusal else CheckOutcome.UNSAFE
     return CheckResult(check.feature.value, check.behaviour, outcome, f"{error.code} {error.message or ''}".strip())
 
 
@@ -168,7 +172,7 @@ def _format_report(report: StoreReport) -> list[str]:
             for result in report.checks
             if result.feature == feature
         ]
-    unsafe = [feature for feature, outcome in report.features.items() if outcome is Outcome.UNSAFE]
+    unsafe = [feature for feature, outcome in report.features.items() if outcome is CheckOutcome.UNSAFE]
     if not report.usable:
         verdict = "Do not use this object store: the storage service needs every check of objects to pass."
     elif unsafe:

@@ -39,7 +39,7 @@ class StoreResponse(msgspec.Struct, frozen=True):
         return f"versionId={quote_name(self.headers.get(VERSION_ID_HEADER, 'null'))}"
 
 
-def require_condition(condition: object, problem: str) -> None:
+def fail_check_unless(condition: object, problem: str) -> None:
     """Raise CheckFailed unless the condition is true."""
     if not condition:
         raise CheckFailed(problem)
@@ -85,7 +85,7 @@ class ScratchBucket:
         response = await self.request("GET", key, query, tolerated=(HTTPStatus.NOT_FOUND,))
         return None if response.status == HTTPStatus.NOT_FOUND else response.body
 
-    async def configure(self, key: str, query: str, root: str, content: XmlContent) -> None:
+    async def put_subresource(self, key: str, query: str, root: str, content: XmlContent) -> None:
         """Put an XML document as a subresource of a key or of the bucket."""
         body = encode_document(root, content)
         digest = b64encode(md5(body, usedforsecurity=False).digest()).decode()
@@ -93,11 +93,11 @@ class ScratchBucket:
 
     async def set_versioning(self, status: str) -> None:
         """Enable or suspend versioning."""
-        await self.configure("", "versioning", "VersioningConfiguration", {"Status": status})
+        await self.put_subresource("", "versioning", "VersioningConfiguration", {"Status": status})
 
     async def set_legal_hold(self, key: str, version_query: str, status: str) -> None:
         """Turn the legal hold of a version on or off."""
-        await self.configure(key, f"legal-hold&{version_query}", "LegalHold", {"Status": status})
+        await self.put_subresource(key, f"legal-hold&{version_query}", "LegalHold", {"Status": status})
 
     async def begin_upload(self, key: str, headers: Mapping[str, str] | None = None) -> str:
         """Start a multipart upload, and return the query parameters that identify it."""

@@ -156,4 +156,6 @@ def _build_access_denied_error(caller: Caller, action: str, role: str) -> Servic
     )
 
 
-ASSUME_ROLE = IdentityOperation(name="AssumeRole", service=decoding.STS, parameters=AssumeRoleRequest, run=_assume_role)
+ASSUME_ROLE = IdentityOperation(
+    name="AssumeRole", service=decoding.STS_SERVICE_NAME, parameters=AssumeRoleRequest, run=_assume_role
+)

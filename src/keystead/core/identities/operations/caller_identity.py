@@ -18,5 +18,8 @@ def _get_caller_identity(context: IamRequestContext, _: GetCallerIdentityRequest
 
 
 GET_CALLER_IDENTITY = IdentityOperation(
-    name="GetCallerIdentity", service=decoding.STS, parameters=GetCallerIdentityRequest, run=_get_caller_identity
+    name="GetCallerIdentity",
+    service=decoding.STS_SERVICE_NAME,
+    parameters=GetCallerIdentityRequest,
+    run=_get_caller_identity,
 )

@@ -41,8 +41,8 @@ _MAX_POLICIES_PER_ACCOUNT: Final = 1_500
 _MAX_POLICY_VERSIONS: Final = 5
 _RESOURCE_TYPE: Final = "policy"
 _POLICY_ARN_PATTERN: Final = re.compile(rf"arn:{PARTITION}:iam::(?:[0-9]{{12}}|aws):policy/[!-~]+")
-_USAGE_AS_PERMISSIONS: Final = "PermissionsPolicy"
-_USAGE_AS_BOUNDARY: Final = "PermissionsBoundary"
+_PERMISSIONS_POLICY_USAGE_TYPE: Final = "PermissionsPolicy"
+_PERMISSIONS_BOUNDARY_USAGE_TYPE: Final = "PermissionsBoundary"
 
 
 def _authorize_and_find_policy(
@@ -79,7 +79,9 @@ def _find_attached_identities(
     for kind in (USER, ROLE):
         for identity in list_account_identities(context, kind):
             is_attached, is_boundary = arn in identity.managed, arn == identity.boundary
-            if (is_attached and usage != _USAGE_AS_BOUNDARY) or (is_boundary and usage != _USAGE_AS_PERMISSIONS):
+            if (is_attached and usage != _PERMISSIONS_BOUNDARY_USAGE_TYPE) or (
+                is_boundary and usage != _PERMISSIONS_POLICY_USAGE_TYPE
+            ):
                 yield kind, identity
 
 
@@ -87,8 +89,8 @@ def _count_usages(context: IamRequestContext) -> Counter[tuple[str, str]]:
     """Count the users and roles that use each policy, by policy ARN and type of usage."""
     counts = Counter[tuple[str, str]]()
     for identity in (*list_account_identities(context, USER), *list_account_identities(context, ROLE)):
-        counts.update([(arn, _USAGE_AS_PERMISSIONS) for arn in identity.managed])
-        counts[identity.boundary, _USAGE_AS_BOUNDARY] += 1
+        counts.update([(arn, _PERMISSIONS_POLICY_USAGE_TYPE) for arn in identity.managed])
+        counts[identity.boundary, _PERMISSIONS_BOUNDARY_USAGE_TYPE] += 1
     return counts
 
 
@@ -113,8 +115,8 @@ def _render_policy_summary(policy: ManagedPolicy, usages: Counter[tuple[str, str
         "Arn": policy.arn,
         "Path": get_arn_path(policy.arn),
         "DefaultVersionId": f"v{policy.default}",
-        "AttachmentCount": str(usages[policy.arn, _USAGE_AS_PERMISSIONS]),
-        "PermissionsBoundaryUsageCount": str(usages[policy.arn, _USAGE_AS_BOUNDARY]),
+        "AttachmentCount": str(usages[policy.arn, _PERMISSIONS_POLICY_USAGE_TYPE]),
+        "PermissionsBoundaryUsageCount": str(usages[policy.arn, _PERMISSIONS_BOUNDARY_USAGE_TYPE]),
         "IsAttachable": "true",
         "CreateDate": format_iso_time(policy.created),
         "UpdateDate": format_iso_time(policy.versions[-1].created),
@@ -177,7 +179,7 @@ def _list_policies(context: IamRequestContext, request: iam_shapes.ListPoliciesR
     )
     usages = _count_usages(context)
     if usage or request.only_attached:
-        wanted = (usage,) if usage else (_USAGE_AS_PERMISSIONS, _USAGE_AS_BOUNDARY)
+        wanted = (usage,) if usage else (_PERMISSIONS_POLICY_USAGE_TYPE, _PERMISSIONS_BOUNDARY_USAGE_TYPE)
         matching = [entry for entry in matching if any(usages[entry.arn, used_as] for used_as in wanted)]
     policies, pagination = render_page(
         request,

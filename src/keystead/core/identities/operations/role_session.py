@@ -79,7 +79,7 @@ def create_role_session(
         ),
         **session_fields,
     )
-    if context.index.revocation_checker.is_revoked_by_name(session):
+    if context.index.revocation_checker.matches_revocation_entry(session):
         raise ServiceError("ExpiredToken", "An operator has revoked the sessions of this role chain. Log in again.")
     seconds = _choose_duration_seconds(request.duration_seconds, role, session)
     session = msgspec.structs.replace(session, expires=context.now + seconds * 1000)

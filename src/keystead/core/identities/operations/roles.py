@@ -19,7 +19,7 @@ from keystead.core.identities.operations.users_and_roles import (
     list_account_identities,
     replace_identity,
 )
-from keystead.core.identities.principals import DEFAULT_MAX_SESSION_SECONDS, Identity, PrincipalNames
+from keystead.core.identities.principals import DEFAULT_MAX_SESSION_SECONDS, Identity, PrincipalNameIndex
 from keystead.core.identities.session import format_iso_time
 from keystead.core.identities.trust import prepare_trust_policy, render_trust_policy
 from keystead.core.protocols.aws_query import iam_shapes
@@ -27,7 +27,7 @@ from keystead.core.protocols.aws_query.rendering import ResponseContent
 from keystead.errors import ServiceError
 
 
-def _render_role_summary(role: Identity, names: PrincipalNames) -> dict[str, ResponseContent]:
+def _render_role_summary(role: Identity, names: PrincipalNameIndex) -> dict[str, ResponseContent]:
     trust: dict[str, ResponseContent] = (
         {"AssumeRolePolicyDocument": quote(render_trust_policy(role.trust, names), safe="")} if role.trust else {}
     )
@@ -43,7 +43,7 @@ def _render_role_summary(role: Identity, names: PrincipalNames) -> dict[str, Res
     }
 
 
-def _render_role(role: Identity, names: PrincipalNames) -> dict[str, ResponseContent]:
+def _render_role(role: Identity, names: PrincipalNameIndex) -> dict[str, ResponseContent]:
     return {**_render_role_summary(role, names), **render_boundary_member(role), **render_tags_member(role.tags)}
 
 

@@ -40,5 +40,5 @@ def _get_session_token(context: IamRequestContext, request: GetSessionTokenReque
 
 
 GET_SESSION_TOKEN: Final = IdentityOperation(
-    name="GetSessionToken", service=decoding.STS, parameters=GetSessionTokenRequest, run=_get_session_token
+    name="GetSessionToken", service=decoding.STS_SERVICE_NAME, parameters=GetSessionTokenRequest, run=_get_session_token
 )

@@ -17,7 +17,7 @@ from keystead.core.identities.operations.users_and_roles import (
 from keystead.errors import ServiceError
 
 
-def _define_empty_listing(
+def _define_empty_list_operation(
     name: str, list_name: str, authorize: Callable[[str, IamRequestContext, Any], object]
 ) -> IdentityOperation:
     """Return an operation that authorizes the caller and then responds with an empty list."""
@@ -50,14 +50,16 @@ def _define_login_profile_stub(name: str) -> IdentityOperation:
 
 
 OPERATIONS: Final[tuple[IdentityOperation, ...]] = (
-    _define_empty_listing("ListAccountAliases", "AccountAliases", _authorize_for_account),
-    _define_empty_listing("ListGroupsForUser", "Groups", _authorize_for_user),
-    _define_empty_listing("ListInstanceProfilesForRole", "InstanceProfiles", _authorize_for_role),
-    _define_empty_listing("ListMFADevices", "MFADevices", authorize_and_find_user),
-    _define_empty_listing("ListSSHPublicKeys", "SSHPublicKeys", authorize_and_find_user),
-    _define_empty_listing("ListServiceSpecificCredentials", "ServiceSpecificCredentials", authorize_and_find_user),
-    _define_empty_listing("ListSigningCertificates", "Certificates", authorize_and_find_user),
-    _define_empty_listing("ListVirtualMFADevices", "VirtualMFADevices", _authorize_for_account),
+    _define_empty_list_operation("ListAccountAliases", "AccountAliases", _authorize_for_account),
+    _define_empty_list_operation("ListGroupsForUser", "Groups", _authorize_for_user),
+    _define_empty_list_operation("ListInstanceProfilesForRole", "InstanceProfiles", _authorize_for_role),
+    _define_empty_list_operation("ListMFADevices", "MFADevices", authorize_and_find_user),
+    _define_empty_list_operation("ListSSHPublicKeys", "SSHPublicKeys", authorize_and_find_user),
+    _define_empty_list_operation(
+        "ListServiceSpecificCredentials", "ServiceSpecificCredentials", authorize_and_find_user
+    ),
+    _define_empty_list_operation("ListSigningCertificates", "Certificates", authorize_and_find_user),
+    _define_empty_list_operation("ListVirtualMFADevices", "VirtualMFADevices", _authorize_for_account),
     _define_login_profile_stub("GetLoginProfile"),
     _define_login_profile_stub("DeleteLoginProfile"),
 )

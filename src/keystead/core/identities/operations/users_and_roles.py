@@ -27,7 +27,7 @@ from keystead.core.policy.condition_keys import ConditionValue, group_by_conditi
 from keystead.core.policy.decision import AccessDenied
 from keystead.core.policy.literals import split_arn
 from keystead.core.protocols.aws_query import iam_shapes
-from keystead.core.protocols.aws_query.decoding import IAM, build_validation_error
+from keystead.core.protocols.aws_query.decoding import IAM_SERVICE_NAME, build_validation_error
 from keystead.errors import ServiceError
 from keystead.identifiers import PARTITION, AccountId
 
@@ -70,7 +70,7 @@ def define_iam_operation(
         _reject_user_session_without_mfa(context.signed_caller)
         return run(context, request)
 
-    return IdentityOperation(name=name, service=IAM, parameters=shape, run=check_and_run, mutates=mutates)
+    return IdentityOperation(name=name, service=IAM_SERVICE_NAME, parameters=shape, run=check_and_run, mutates=mutates)
 
 
 def _reject_user_session_without_mfa(caller: Caller) -> None:

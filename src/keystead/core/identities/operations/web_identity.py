@@ -22,7 +22,7 @@ from keystead.core.protocols.aws_query.sts_shapes import AssumeRoleWithWebIdenti
 from keystead.errors import ServiceError
 
 _OPERATION_NAME: Final = "AssumeRoleWithWebIdentity"
-_ACTION: Final = f"sts:{_OPERATION_NAME}"
+_WEB_IDENTITY_ACTION: Final = f"sts:{_OPERATION_NAME}"
 _MAX_RECORDED_CLAIMS: Final = 10
 
 
@@ -68,7 +68,7 @@ def _authorize_web_identity(
     }
     try:
         context.authorize(
-            _ACTION,
+            _WEB_IDENTITY_ACTION,
             role.arn,
             condition_values,
             compile_web_trust_policy(role.trust, web_identity.issuer.name, web_identity.issuer.membership_claims),
@@ -86,13 +86,13 @@ def _authorize_web_identity(
 
 
 def _build_access_denied_error(web_identity: WebIdentity, details: Mapping[str, str]) -> RejectedToken:
-    error = ServiceError("AccessDenied", f"Not authorized to perform {_ACTION}")
+    error = ServiceError("AccessDenied", f"Not authorized to perform {_WEB_IDENTITY_ACTION}")
     return RejectedToken(error, web_identity.issuer.name, web_identity.subject, details)
 
 
 ASSUME_ROLE_WITH_WEB_IDENTITY = IdentityOperation(
     name=_OPERATION_NAME,
-    service=decoding.STS,
+    service=decoding.STS_SERVICE_NAME,
     parameters=AssumeRoleWithWebIdentityRequest,
     run=_assume_role_with_web_identity,
     is_signed=False,

@@ -9,15 +9,15 @@ from keystead.core.protocols.aws_json.extension import DescribeDomainRequest
 from keystead.core.protocols.aws_json.model import Shape
 
 
-class DescriptionPermitted(Shape, frozen=True, kw_only=True):
+class DescribeDomainAuthorized(Shape, frozen=True, kw_only=True):
     """The empty result that tells the front end that it may describe the domain."""
 
 
-def permit_describe_domain(
+def authorize_describe_domain(
     _context: OperationContext, _request: DescribeDomainRequest, _keys: tuple[VerifiedKeyRecord, ...]
 ) -> OperationResult:
     """Tell the front end that the caller may describe the domain.
 
     The result is not signed, because the front end does not have to show it to any other service.
     """
-    return OperationResult(DescriptionPermitted())
+    return OperationResult(DescribeDomainAuthorized())

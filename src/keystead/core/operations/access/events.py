@@ -11,12 +11,12 @@ from keystead.core.keys.record import VerifiedKeyRecord
 from keystead.core.operations.context import OperationContext, OperationResult
 from keystead.core.protocols.aws_json.extension import CountEventsRequest, LookupEventsRequest
 from keystead.core.protocols.aws_json.model import Shape
-from keystead.core.protocols.event_counts import MAX_PERIODS, SLOT_MS, CountQuery
+from keystead.core.protocols.event_counts import MAX_PERIODS_PER_QUERY, TIME_SLOT_DURATION_MS, CountQuery
 from keystead.core.protocols.event_lookup import (
     HAS_ERROR_ATTRIBUTE,
     MAX_EVENTS_PER_PAGE,
     UNBOUNDED_END_MS,
-    EventPage,
+    EventPageRequest,
     EventQuery,
 )
 from keystead.errors import ServiceError
@@ -25,16 +25,16 @@ _SECOND_MS: Final = 1_000
 _MINUTE_MS: Final = 60_000
 _DAY_MS: Final = 86_400_000
 _DEFAULT_PERIOD_MINUTES: Final = 60
-_MAX_COUNTED_DAYS: Final = 100
+_MAX_TIME_RANGE_DAYS: Final = 100
 
 
-class EventsPermitResponse(Shape, frozen=True, kw_only=True):
+class EventAuthorizationResponse(Shape, frozen=True, kw_only=True):
     """The response that a module gives the front end in place of the events."""
 
     permit: bytes
 
 
-def build_event_page(request: LookupEventsRequest, account: str) -> EventPage:
+def build_event_page_query(request: LookupEventsRequest, account: str) -> EventPageRequest:
     """Convert a LookupEvents request to a query for one page of events.
 
     Raises InvalidTimeRangeException if the end time is before the start time. Event times are reported in whole
@@ -53,40 +53,41 @@ def build_event_page(request: LookupEventsRequest, account: str) -> EventPage:
     if attribute == HAS_ERROR_ATTRIBUTE and value != "true":
         raise ServiceError("ValidationException", "The lookup attribute HasError supports only the value true.")
     query = EventQuery(account, start, end, attribute, value)
-    return EventPage(query, request.next_token or "", request.max_results or MAX_EVENTS_PER_PAGE)
+    return EventPageRequest(query, request.next_token or "", request.max_results or MAX_EVENTS_PER_PAGE)
 
 
-def issue_event_lookup_permit(
+def sign_event_lookup_authorization(
     context: OperationContext, request: LookupEventsRequest, _keys: tuple[VerifiedKeyRecord, ...]
 ) -> OperationResult:
     """Return a signed authorization with which the front end can fetch the requested page of audit events.
 
     It expires when the request's authentication does.
     """
-    permit = context.permit_events(build_event_page(request, context.account), context.claims.expires)
-    return OperationResult(EventsPermitResponse(permit=permit))
+    permit = context.permit_events(build_event_page_query(request, context.account), context.claims.expires)
+    return OperationResult(EventAuthorizationResponse(permit=permit))
 
 
 def build_count_query(request: CountEventsRequest, account: str, now: int) -> CountQuery:
     """Convert a CountEvents request to a query; raises ServiceError if its time range or period is invalid."""
     minutes = request.period_in_minutes or _DEFAULT_PERIOD_MINUTES
-    slots_per_period, rest = divmod(minutes * _MINUTE_MS, SLOT_MS)
+    slots_per_period, rest = divmod(minutes * _MINUTE_MS, TIME_SLOT_DURATION_MS)
     if rest:
         raise ServiceError("ValidationException", f"PeriodInMinutes must be a multiple of 15, and is {minutes}.")
     end = now if request.end_time is None else floor(request.end_time) * _SECOND_MS
     start = max(end - _DAY_MS if request.start_time is None else floor(request.start_time) * _SECOND_MS, 0)
     if end < start:
         raise ServiceError("InvalidTimeRangeException", "The end time is before the start time.")
-    periods = (end // SLOT_MS - start // SLOT_MS) // slots_per_period + 1
-    if periods > MAX_PERIODS or end - start > _MAX_COUNTED_DAYS * _DAY_MS:
+    periods = (end // TIME_SLOT_DURATION_MS - start // TIME_SLOT_DURATION_MS) // slots_per_period + 1
+    if periods > MAX_PERIODS_PER_QUERY or end - start > _MAX_TIME_RANGE_DAYS * _DAY_MS:
         raise ServiceError(
             "InvalidTimeRangeException",
             f"The time range has {periods} periods in {ceil((end - start) / _DAY_MS)} days, and the limits are "
-            f"{MAX_PERIODS} periods and {_MAX_COUNTED_DAYS} days. Choose a shorter range or a longer period.",
+            f"{MAX_PERIODS_PER_QUERY} periods and {_MAX_TIME_RANGE_DAYS} days. "
+            "Choose a shorter range or a longer period.",
         )
     return CountQuery(
         account,
-        start // SLOT_MS,
+        start // TIME_SLOT_DURATION_MS,
         slots_per_period,
         periods,
         key=request.resource_name or "",
@@ -96,7 +97,7 @@ def build_count_query(request: CountEventsRequest, account: str, now: int) -> Co
     )
 
 
-def issue_event_count_permit(
+def sign_event_count_authorization(
     context: OperationContext, request: CountEventsRequest, _keys: tuple[VerifiedKeyRecord, ...]
 ) -> OperationResult:
     """Return a signed authorization with which the front end can have the requested audit events counted.
@@ -104,4 +105,4 @@ def issue_event_count_permit(
     It expires when the request's authentication does.
     """
     permit = context.permit_events(build_count_query(request, context.account, context.now), context.claims.expires)
-    return OperationResult(EventsPermitResponse(permit=permit))
+    return OperationResult(EventAuthorizationResponse(permit=permit))

@@ -64,7 +64,7 @@ def derive_grant_id(account: AccountId, key_id: KeyId, proof: bytes) -> str:
     return hash_with_label(Label.GRANT_ID, account.encode(), key_id.encode(), proof).hex()
 
 
-def derive_call_id(proof: bytes) -> str:
+def derive_grant_token_id(proof: bytes) -> str:
     """Derive the value that distinguishes the grant tokens of repeated CreateGrant requests for one grant.
 
     ``proof`` is the unique ID of the authenticated request.

@@ -19,8 +19,8 @@ from keystead.core.operations.access.grant_index import load_grants, normalize_g
 from keystead.core.operations.access.grant_tokens import (
     GrantToken,
     decode_grant_token,
-    derive_call_id,
     derive_grant_id,
+    derive_grant_token_id,
     is_grant_id,
 )
 from keystead.core.operations.context import (
@@ -133,7 +133,7 @@ def list_grants(
     return OperationResult(shapes.ListGrantsResponse(grants=entries, next_marker=marker, truncated=marker is not None))
 
 
-def rename_principals(response: dict[str, Any], rename: PrincipalRenamer) -> dict[str, Any]:
+def map_grant_principals(response: dict[str, Any], rename: PrincipalRenamer) -> dict[str, Any]:
     """Return a list-of-grants response with ``rename`` applied to each principal, to turn unique IDs into ARNs."""
 
     def rename_grant(grant: dict[str, Any]) -> dict[str, Any]:
@@ -262,7 +262,7 @@ def _build_create_grant_response(
     context: OperationContext, metadata: KeyMetadata, grant: KeyGrant
 ) -> shapes.CreateGrantResponse:
     token = GrantToken(
-        metadata.account, metadata.region, metadata.key_id, grant.grant_id, derive_call_id(context.claims.id)
+        metadata.account, metadata.region, metadata.key_id, grant.grant_id, derive_grant_token_id(context.claims.id)
     )
     return shapes.CreateGrantResponse(grant_token=token.encode(), grant_id=grant.grant_id)
 

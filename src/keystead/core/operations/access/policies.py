@@ -14,7 +14,7 @@ from keystead.core.operations.context import (
 from keystead.core.operations.paging import paginate
 from keystead.core.operations.signers import require_same_signers
 from keystead.core.policy.key_policy import DEFAULT_POLICY_NAME
-from keystead.core.policy.named_principals import PrincipalRenamer, find_policy_principals, rename_in_policy
+from keystead.core.policy.named_principals import PrincipalRenamer, find_policy_principals, rename_principals_in_policy
 from keystead.core.protocols.aws_json import shapes
 from keystead.errors import ServiceError
 
@@ -42,9 +42,9 @@ def get_key_policy(
     )
 
 
-def rename_principals(response: dict[str, Any], rename: PrincipalRenamer) -> dict[str, Any]:
+def map_policy_principals(response: dict[str, Any], rename: PrincipalRenamer) -> dict[str, Any]:
     """Return a GetKeyPolicy response with ``rename`` applied to each principal, to turn unique IDs into ARNs."""
-    return response | {"Policy": rename_in_policy(response["Policy"], rename)}
+    return response | {"Policy": rename_principals_in_policy(response["Policy"], rename)}
 
 
 def put_key_policy(

@@ -17,8 +17,8 @@ from keystead.core.keys.record import (
     POLICY_ATTACHMENT,
     PUBLIC_KEY_ATTACHMENT,
     TAGS_ATTACHMENT,
+    KeyTokenChange,
     KeyTransaction,
-    TokenChange,
     VerifiedKeyRecord,
     compute_attachment_digest,
 )
@@ -32,7 +32,12 @@ from keystead.core.keys.specs import (
 from keystead.core.keys.versions import build_key_version
 from keystead.core.operations.access.policies import validate_key_policy
 from keystead.core.operations.access.tags import validate_tags
-from keystead.core.operations.context import OperationContext, OperationResult, ValidatedPolicy, add_recent_proof
+from keystead.core.operations.context import (
+    OperationContext,
+    OperationResult,
+    ValidatedPolicy,
+    add_replay_protection_entry,
+)
 from keystead.core.operations.key_store_port import KeyStoreAction
 from keystead.core.operations.signers import validate_new_key_signers
 from keystead.core.policy.key_policy import build_default_policy
@@ -47,7 +52,9 @@ from keystead.primitives.labels import Label
 _EXTERNAL_KEY_STORE_ORIGIN: shapes.OriginType = "EXTERNAL_KEY_STORE"
 
 
-def check_key_store_members(request: shapes.CreateKeyRequest, spec: shapes.KeySpec, origin: shapes.OriginType) -> None:
+def check_key_store_parameters(
+    request: shapes.CreateKeyRequest, spec: shapes.KeySpec, origin: shapes.OriginType
+) -> None:
     """Check that CustomKeyStoreId and XksKeyId are consistent with the origin and key spec.
 
     Raises ValidationException or UnsupportedOperationException.
@@ -98,7 +105,7 @@ def _build_domain_hsm_key(context: OperationContext, metadata: KeyMetadata) -> B
     """Return the backing key for a key in the domain's own hardware security modules; raises ServiceError."""
     if metadata.origin == _EXTERNAL_KEY_STORE_ORIGIN:
         raise ServiceError("ValidationException", "Origin must be AWS_CLOUDHSM for a key in this key store.")
-    if not all(member.device_key for member in context.domain.members):
+    if not all(member.hsm_rsa_modulus for member in context.domain.members):
         raise ServiceError(
             "CustomKeyStoreNotFoundException",
             "This key store is available only if every security module keeps its domain keys in an HSM.",
@@ -130,15 +137,15 @@ def create_key(
         description=request.description or "",
         versions=(),
         policy=b"",  # set on writing, like all attachment digests
-        recent=add_recent_proof(context),
+        recent=add_replay_protection_entry(context),
     )
     policy = get_initial_policy(context, request, metadata, tags)
     signers = validate_new_key_signers(context, policy, bypass=request.bypass_policy_lockout_safety_check)
     metadata = replace(metadata, signers=signers, store=create_backing_key(context, request, metadata))
-    tokens: tuple[TokenChange, ...] = ()
+    tokens: tuple[KeyTokenChange, ...] = ()
     public_key = b""
     if origin != EXTERNAL_ORIGIN:
-        new = context.vault.generate_token(metadata, 1)
+        new = context.vault.generate_key_token(metadata, 1)
         metadata = replace(metadata, versions=(build_key_version(new, context.now, "CREATED"),))
         tokens, public_key = (new.change,), new.public_key
     attachments = drop_empty_attachments(
@@ -197,7 +204,7 @@ def _validate_key_parameters(
     if spec in UNSUPPORTED_KEY_SPECS:
         raise ServiceError("UnsupportedOperationException", f"KeySpec {spec} is not supported.")
     origin = request.origin or "AWS_KMS"
-    check_key_store_members(request, spec, origin)
+    check_key_store_parameters(request, spec, origin)
     if origin == EXTERNAL_ORIGIN and spec in NON_IMPORTABLE_KEY_SPECS:
         raise ServiceError("UnsupportedOperationException", f"Origin EXTERNAL is not supported for KeySpec {spec}.")
     return spec, usage, origin

@@ -4,9 +4,9 @@ from typing import Final, TypeAlias
 
 from msgspec.structs import replace
 
-from keystead.core.keys.description import get_visible_material_id, to_api_timestamp
+from keystead.core.keys.description import get_material_id_for_response, to_api_timestamp
 from keystead.core.keys.imported import insert_version, remove_expired_material, remove_material
-from keystead.core.keys.metadata import PENDING_VERSION, KeyMetadata, KeyVersion
+from keystead.core.keys.metadata import PENDING_VERSION_NUMBER, KeyMetadata, KeyVersion
 from keystead.core.keys.record import PUBLIC_KEY_ATTACHMENT, KeyChange, KeyTransaction, VerifiedKeyRecord
 from keystead.core.keys.specs import SYMMETRIC_DEFAULT, get_material_kind
 from keystead.core.keys.states import get_effective_state
@@ -21,7 +21,7 @@ from keystead.errors import FormatError, RetiredKey, SealError, ServiceError
 MAX_MATERIAL_VALIDITY_MS: Final = 365 * 86_400_000
 KEY_MATERIAL_EXPIRES: Final = "KEY_MATERIAL_EXPIRES"
 _RSA_OAEP_PREFIX: Final = "RSAES_OAEP"
-_SPEC_PAIRS_TOO_LARGE_FOR_OAEP: Final = frozenset((("ECC_NIST_P521", "RSA_2048"),))
+_SPEC_COMBINATIONS_UNSUPPORTED_BY_OAEP: Final = frozenset((("ECC_NIST_P521", "RSA_2048"),))
 """Pairs of key spec and wrapping key spec for which the material does not fit in one RSA-OAEP block."""
 _FIRST_KEY_VERSION: Final = 1
 
@@ -73,7 +73,7 @@ def import_key_material(
         new = context.vault.seal_material(key.metadata, number, material)
     version = _build_imported_version(before, new, number, request, expires, context.now)
     response = shapes.ImportKeyMaterialResponse(
-        key_id=key.metadata.arn, key_material_id=get_visible_material_id(key.metadata, version)
+        key_id=key.metadata.arn, key_material_id=get_material_id_for_response(key.metadata, version)
     )
     return OperationResult(response, KeyTransaction((_build_import_change(context, key, version, new),)))
 
@@ -87,7 +87,7 @@ def delete_imported_key_material(
     version = _find_material_to_delete(key.metadata, request)
     removed = (version.number,) if version is not None and version.has_material else ()
     fields = remove_material(key.metadata, removed, context.vault.newest_domain_key)
-    material_id = None if version is None else get_visible_material_id(key.metadata, version)
+    material_id = None if version is None else get_material_id_for_response(key.metadata, version)
     response = shapes.DeleteImportedKeyMaterialResponse(key_id=key.metadata.arn, key_material_id=material_id)
     return OperationResult(response, KeyTransaction((build_key_change(context, key, removed=removed, **fields),)))
 
@@ -110,7 +110,7 @@ def _build_import_claims(
         case _, "SM2":
             raise _build_unsupported_error("WrappingKeySpec SM2 is not supported.")
         case algorithm, spec:
-            large = metadata.spec.startswith("RSA") or (metadata.spec, spec) in _SPEC_PAIRS_TOO_LARGE_FOR_OAEP
+            large = metadata.spec.startswith("RSA") or (metadata.spec, spec) in _SPEC_COMBINATIONS_UNSUPPORTED_BY_OAEP
             if large and algorithm.startswith(_RSA_OAEP_PREFIX):
                 raise _build_unsupported_error(
                     f"WrappingAlgorithm {algorithm} with {spec} is not valid for key spec {metadata.spec}."
@@ -200,7 +200,7 @@ def _choose_new_version_number(metadata: KeyMetadata, before: KeyVersion | None,
             f"New key material (id: {material.hex()}) cannot be imported into KMS key {metadata.arn}, "
             f"because another key material (id: {metadata.pending.material_id.hex()}) is pending rotation.",
         )
-    return PENDING_VERSION if metadata.versions else _FIRST_KEY_VERSION
+    return PENDING_VERSION_NUMBER if metadata.versions else _FIRST_KEY_VERSION
 
 
 def _build_imported_version(

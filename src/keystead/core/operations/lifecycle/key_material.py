@@ -9,7 +9,7 @@ from keystead.core.keys.shredding import (
     AWS_KMS_ORIGIN,
     are_domain_keys_destroyed,
     find_domain_keys_that_sealed_material,
-    find_holders,
+    find_module_keys_with_access,
 )
 from keystead.core.operations.context import OperationContext, OperationResult, build_key_change
 from keystead.core.operations.lifecycle.named_material import get_material_names
@@ -28,7 +28,7 @@ def list_key_materials(
     metadata = key.metadata
     uses = {use.version: use for use in metadata.old_uses}
     page_items, marker = paginate(
-        extension.LIST_KEY_MATERIALS,
+        extension.LIST_KEY_MATERIALS_OPERATION,
         metadata.key_id,
         metadata.versions,
         lambda version: f"{version.number:010}",
@@ -115,5 +115,7 @@ def _get_material_status(domain: DomainState, metadata: KeyMetadata, version: Ke
         return "CURRENT" if version is metadata.newest_version else "DECRYPT_ONLY"
     domain_keys = find_domain_keys_that_sealed_material(metadata, version, domain, DomainKeyId(version.removed_from))
     return (
-        "END_COMPLETE" if are_domain_keys_destroyed(domain_keys, find_holders(domain, domain_keys)) else "END_PENDING"
+        "END_COMPLETE"
+        if are_domain_keys_destroyed(domain_keys, find_module_keys_with_access(domain, domain_keys))
+        else "END_PENDING"
     )

@@ -23,7 +23,7 @@ from keystead.core.protocols.aws_json import shapes
 from keystead.core.request_ids import derive_event_id, format_request_id
 from keystead.errors import NeedsHigherLevel, NotReady
 
-TRACKED_OPERATIONS: Final[frozenset[str]] = frozenset(get_args(shapes.KeyLastUsageTrackingOperation))
+USAGE_TRACKED_OPERATIONS: Final[frozenset[str]] = frozenset(get_args(shapes.KeyLastUsageTrackingOperation))
 """Operations that count as uses of a key."""
 _PER_VERSION_USAGE_MIN_FORMAT_LEVEL: Final = 2
 """The format level needed to record the uses of older versions."""

@@ -23,11 +23,11 @@ from keystead.core.keys.record import (
 )
 from keystead.core.operations.access.aliases import build_alias, require_not_reserved
 from keystead.core.operations.access.policies import validate_key_policy
-from keystead.core.operations.context import OperationContext, OperationResult, open_changed_key
+from keystead.core.operations.context import OperationContext, OperationResult, build_record_after_change
 from keystead.core.operations.lifecycle.last_usage import record_last_use
 from keystead.core.operations.lifecycle.rotation import build_rotation_change
 from keystead.core.operations.lookup import KeyLookup, OptionalKeyLookup, RequiredKeysLookup
-from keystead.core.operations.operation import Operation, perform_without_recording
+from keystead.core.operations.operation import Operation, perform_without_usage_tracking
 from keystead.core.operations.preconditions import build_missing_member_error, build_validation_error
 from keystead.core.operations.references import ALIAS_PREFIX, AliasReference, expand_key_name, parse_key_reference
 from keystead.core.policy.document import parse_policy
@@ -66,15 +66,15 @@ def encrypt_with_named_material(
         encryption_context=request.encryption_context,
     )
     # First, so that a caller who may not encrypt learns nothing of the key's material.
-    result = perform_without_recording(encrypt, context, kms_request, keys)
+    result = perform_without_usage_tracking(encrypt, context, kms_request, keys)
     (key,) = keys
     if _uses_current_material(key.metadata, request):
         return record_last_use(encrypt.name, context, keys, _build_encrypt_result(result, key.metadata))
     material = NewMaterialRequest(key_id=kms_request.key_id, key_material_id=request.key_material_id)
-    change = _get_change(perform_without_recording(rotate, context, material, keys))
-    renewed = open_changed_key(context, change, key)
+    change = _get_change(perform_without_usage_tracking(rotate, context, material, keys))
+    renewed = build_record_after_change(context, change, key)
     return _build_encrypt_result(
-        perform_without_recording(encrypt, context, kms_request, (renewed,)), renewed.metadata, change
+        perform_without_usage_tracking(encrypt, context, kms_request, (renewed,)), renewed.metadata, change
     )
 
 
@@ -95,18 +95,20 @@ def create_named_key(
         metadata = keys[0].metadata
         material = NewMaterialRequest(key_id=alias, key_material_id=request.key_material_id)
         # First, so that a caller without permission learns nothing of the key.
-        change = _get_change(perform_without_recording(rotate, context, material, keys))
+        change = _get_change(perform_without_usage_tracking(rotate, context, material, keys))
         if request.policy is not None:
             _require_same_policy(context, keys[0], request.policy, alias)
         if request.key_material_id in get_material_names(metadata.newest_version):  # a retry after a lost response
             return OperationResult(_build_create_response(metadata))
         if request.key_material_id and _has_material(metadata, request.key_material_id):
             raise _build_superseded_error(metadata, request.key_material_id)
-        return OperationResult(_build_create_response(open_changed_key(context, change, keys[0]).metadata), change)
+        return OperationResult(
+            _build_create_response(build_record_after_change(context, change, keys[0]).metadata), change
+        )
     _reject_reserved_name(request.key_material_id)
     kms_request = CreateKeyRequest(description=request.description, policy=request.policy)
     creation = create_with_alias(create, check_alias, context, kms_request, alias, request.key_material_id or "")
-    return OperationResult(_build_create_response(open_changed_key(context, creation).metadata), creation)
+    return OperationResult(_build_create_response(build_record_after_change(context, creation).metadata), creation)
 
 
 def _require_same_policy(context: OperationContext, key: VerifiedKeyRecord, policy: str, alias: AliasName) -> None:
@@ -145,8 +147,8 @@ def create_with_alias(
     """
     if not context.claims.is_forwarded:
         require_not_reserved(alias)
-    (creation,) = _get_change(perform_without_recording(create, context, request, ())).keys
-    metadata = open_changed_key(context, KeyTransaction((creation,))).metadata
+    (creation,) = _get_change(perform_without_usage_tracking(create, context, request, ())).keys
+    metadata = build_record_after_change(context, KeyTransaction((creation,))).metadata
     version = replace(metadata.newest_version, description=material)
     metadata = replace(metadata, versions=(version,))
     if successor_of is not None:
@@ -156,8 +158,8 @@ def create_with_alias(
         attachments = {**creation.attachments, **inherited, **aliases}
         return write_metadata(context.vault, metadata, tokens=creation.tokens, attachments=attachments)
 
-    key_without_alias = open_changed_key(context, KeyTransaction((build_change(),)))
-    perform_without_recording(
+    key_without_alias = build_record_after_change(context, KeyTransaction((build_change(),)))
+    perform_without_usage_tracking(
         check_alias, context, CreateAliasRequest(alias_name=alias, target_key_id=metadata.key_id), (key_without_alias,)
     )
     index = AliasChange(context.account, context.region, alias, metadata.key_id, None)
@@ -194,7 +196,7 @@ def _build_create_response(metadata: KeyMetadata) -> extension.CreateNamedKeyRes
     )
 
 
-def add_named_material(
+def add_named_key_version(
     context: OperationContext, request: NewMaterialRequest, keys: tuple[VerifiedKeyRecord, ...]
 ) -> OperationResult:
     """Add a key version with the name in the request."""

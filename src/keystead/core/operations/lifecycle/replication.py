@@ -17,15 +17,20 @@ from keystead.core.keys.record import (
     PUBLIC_KEY_ATTACHMENT,
     TAGS_ATTACHMENT,
     KeyChange,
+    KeyTokenChange,
     KeyTransaction,
-    TokenChange,
     VerifiedKeyRecord,
 )
 from keystead.core.operations.access.tags import validate_tags
-from keystead.core.operations.context import OperationContext, OperationResult, add_recent_proof, build_key_change
+from keystead.core.operations.context import (
+    OperationContext,
+    OperationResult,
+    add_replay_protection_entry,
+    build_key_change,
+)
 from keystead.core.operations.lifecycle.creation import drop_empty_attachments, get_initial_policy
 from keystead.core.operations.lookup import KeyLookup, OptionalKeyLookup, RequiredKeysLookup
-from keystead.core.operations.operation import Operation, perform_without_recording
+from keystead.core.operations.operation import Operation, perform_without_usage_tracking
 from keystead.core.operations.preconditions import require_primary
 from keystead.core.operations.references import KEY_RESOURCE_PREFIX, KeyIdReference, parse_key_id_reference
 from keystead.core.operations.signers import require_same_signers, require_signature
@@ -44,7 +49,7 @@ def build_replica_exists_error() -> ServiceError:
     )
 
 
-def offer_replica(
+def start_replicate_key(
     context: OperationContext, request: shapes.ReplicateKeyRequest, keys: tuple[VerifiedKeyRecord, ...]
 ) -> OperationResult:
     """Start ReplicateKey in the primary's region, and return the message that carries the key material.
@@ -86,7 +91,7 @@ def make_replica(
     """
     primary = context.replication.read_contents(context.replication_message, context.region).shared
     # Authorize first: decrypting the material is slow for some keys, and unauthorized callers must not cause that work.
-    perform_without_recording(create, context, _build_create_key_request(request, primary), ())
+    perform_without_usage_tracking(create, context, _build_create_key_request(request, primary), ())
     if any(not key.metadata.shredded for key in keys):
         raise build_replica_exists_error()
     with _verify_received_message(context, request.key_id, Region(context.claims.region)) as replication_message:
@@ -206,7 +211,7 @@ def _create_replica(
         rotation_due=shared.rotation_due,
         versions=(),
         policy=b"",  # set on writing, like all attachment digests
-        recent=add_recent_proof(context),
+        recent=add_replay_protection_entry(context),
         signers=contents.signers,
     )
     # Stops a compromised authentication service from replicating a key with signers under a policy of its choice.
@@ -247,7 +252,7 @@ def _replace_shredded_replica(
     context: OperationContext,
     former: VerifiedKeyRecord,
     metadata: KeyMetadata,
-    tokens: tuple[TokenChange, ...],
+    tokens: tuple[KeyTokenChange, ...],
     attachments: dict[str, bytes],
 ) -> KeyChange:
     """Return the change that replaces a shredded replica with a new one.
@@ -266,7 +271,7 @@ def _replace_shredded_replica(
         generation=former.metadata.generation + 1,
         versions=tuple([backdate_version(version) for version in metadata.versions]),
         pending=metadata.pending and backdate_version(metadata.pending),
-        recent=add_recent_proof(context, former.metadata.recent),
+        recent=add_replay_protection_entry(context, former.metadata.recent),
     )
     emptied = dict.fromkeys((kind for kind in ATTACHMENT_KINDS if former.metadata.get_attachment_digest(kind)), b"")
     replaced = {token.version for token in tokens}

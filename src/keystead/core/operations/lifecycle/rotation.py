@@ -4,7 +4,7 @@ from typing import Any, Final
 
 from keystead.core.keys.description import build_expiration_members, to_api_timestamp
 from keystead.core.keys.imported import remove_expired_material
-from keystead.core.keys.metadata import EXTERNAL_ORIGIN, PENDING_VERSION, KeyMetadata, KeyVersion
+from keystead.core.keys.metadata import EXTERNAL_ORIGIN, PENDING_VERSION_NUMBER, KeyMetadata, KeyVersion
 from keystead.core.keys.record import KeyChange, KeyTransaction, VerifiedKeyRecord
 from keystead.core.keys.states import get_effective_state
 from keystead.core.keys.versions import generate_next_version, promote_pending_version, schedule_rotation
@@ -27,7 +27,7 @@ def enable_key_rotation(
     """Enable automatic rotation, or restart its period from now."""
     (key,) = keys
     preconditions.require_no_kmip_object(key.metadata)
-    preconditions.require_automatic_rotation(key.metadata)
+    preconditions.require_auto_rotation_supported(key.metadata)
     preconditions.require_not_replica(key.metadata)
     return OperationResult(
         None,
@@ -45,7 +45,7 @@ def disable_key_rotation(
     The key is rewritten even if rotation was off, to store the request's ID and so prevent a later replay.
     """
     (key,) = keys
-    preconditions.require_automatic_rotation(key.metadata)
+    preconditions.require_auto_rotation_supported(key.metadata)
     preconditions.require_not_replica(key.metadata)
     return OperationResult(None, KeyTransaction((build_key_change(context, key, rotation_period=0, rotation_due=0),)))
 
@@ -99,7 +99,7 @@ def _promote_imported_material(context: OperationContext, key: VerifiedKeyRecord
             "KMSInvalidStateException", f"No available key material pending rotation for the key: {metadata.arn}."
         )
     token, fields = promote_pending_version(context.vault, key, context.now)
-    return build_key_change(context, key, tokens=(token,), removed=(PENDING_VERSION,), **fields)
+    return build_key_change(context, key, tokens=(token,), removed=(PENDING_VERSION_NUMBER,), **fields)
 
 
 def list_key_rotations(
@@ -149,7 +149,7 @@ def get_key_rotation_status(
     metadata = key.metadata
     preconditions.require_no_key_store(metadata)
     if get_effective_state(metadata, context.now) == "PendingImport":
-        preconditions.require_automatic_rotation(metadata)
+        preconditions.require_auto_rotation_supported(metadata)
     enabled = metadata.rotation_period > 0 and metadata.state not in {"PendingDeletion", "PendingReplicaDeletion"}
     return OperationResult(
         shapes.GetKeyRotationStatusResponse(

@@ -4,7 +4,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from keystead.core.domain.state import DomainKeyEntry, DomainKeyHolder, DomainKeyStatus, DroppedKey
+from keystead.core.domain.state import DomainKeyEntry, DomainKeyStatus, DroppedKey, SealingKeyRecord
 from keystead.core.keys.description import to_api_timestamp
 from keystead.core.keys.metadata import (
     DAY_MS,
@@ -12,13 +12,13 @@ from keystead.core.keys.metadata import (
     KeyMetadata,
     KeyVersion,
     ShreddingRule,
-    get_end_date,
+    get_destruction_date,
 )
 from keystead.core.keys.record import KeyTransaction, VerifiedKeyRecord
 from keystead.core.keys.scheduled_deletion import (
     build_alias_removals,
-    build_emptied_attachments,
-    build_marked_for_shredding_fields,
+    build_empty_aliases_and_grants,
+    build_shredded_key_fields,
 )
 from keystead.core.keys.shredding import ShreddingProgress, compute_shredding_progress, require_not_suspended
 from keystead.core.operations.context import OperationContext, OperationResult, build_key_change
@@ -47,7 +47,7 @@ def shred_key(
 def build_shred_change(context: OperationContext, key: VerifiedKeyRecord, marked: int) -> KeyTransaction:
     """Return the change that shreds a key. It deletes aliases and grants; the metadata stays as a tombstone."""
     change = build_key_change(
-        context, key, attachments=build_emptied_attachments(key.metadata), **build_marked_for_shredding_fields(marked)
+        context, key, attachments=build_empty_aliases_and_grants(key.metadata), **build_shredded_key_fields(marked)
     )
     return KeyTransaction((change,), build_alias_removals(key))
 
@@ -68,7 +68,7 @@ def put_shredding_rule(
         raise build_validation_error("Specify AgeInDays, UnusedInDays or both")
     if rule.age and key.metadata.created + rule.age * DAY_MS < context.now + MIN_SHREDDING_NOTICE_MS:
         raise build_validation_error("The rule would shred the key in less than 7 days")
-    due = get_end_date(replace(key.metadata, rule=rule, deletion=0))
+    due = get_destruction_date(replace(key.metadata, rule=rule, deletion=0))
     response = extension.PutShreddingRuleResponse(key_id=key.metadata.arn, due_date=to_api_timestamp(due))
     return OperationResult(response, KeyTransaction((build_key_change(context, key, rule=rule),)))
 
@@ -104,11 +104,11 @@ def describe_shredding(
                 _build_material_entry(version, progress.token_domain_keys[version.number])
                 for version in metadata.all_versions
             ],
-            awaited_domain_keys=_list_undropped_domain_keys(progress),
+            awaited_domain_keys=_list_domain_keys_still_to_drop(progress),
             awaited_region=progress.awaited_region,
             given_up_region=progress.given_up_region,
             holders=[describe_domain_key_holder(holder) for holder in progress.holders],
-            **_build_schedule_members(metadata),
+            **_build_rule_and_due_date_fields(metadata),
         )
     )
 
@@ -119,9 +119,11 @@ def _require_no_replicas(metadata: KeyMetadata) -> None:
         raise ServiceError("KMSInvalidStateException", f"{metadata.arn} has replica keys.")
 
 
-def _build_schedule_members(metadata: KeyMetadata) -> dict[str, Any]:
+def _build_rule_and_due_date_fields(metadata: KeyMetadata) -> dict[str, Any]:
     """Return the response members for the key's shredding rule and due date."""
-    members: dict[str, Any] = {"due_date": to_api_timestamp(get_end_date(metadata))} if get_end_date(metadata) else {}
+    members: dict[str, Any] = (
+        {"due_date": to_api_timestamp(get_destruction_date(metadata))} if get_destruction_date(metadata) else {}
+    )
     if metadata.rule is not None:
         members["rule"] = extension.ShreddingRuleInForce(
             age_in_days=metadata.rule.age or None,
@@ -131,7 +133,7 @@ def _build_schedule_members(metadata: KeyMetadata) -> dict[str, Any]:
     return members
 
 
-def _list_undropped_domain_keys(progress: ShreddingProgress) -> list[str]:
+def _list_domain_keys_still_to_drop(progress: ShreddingProgress) -> list[str]:
     domain_key_ids = {
         entry.id
         for keys in progress.domain_keys_to_drop.values()
@@ -157,7 +159,7 @@ def _get_domain_key_status(domain_key: DomainKeyEntry | DroppedKey) -> extension
     return "RETIRED" if domain_key.status is DomainKeyStatus.RETIRED else "ACTIVE"
 
 
-def describe_domain_key_holder(holder: DomainKeyHolder) -> extension.HolderOfDomainKey:
+def describe_domain_key_holder(holder: SealingKeyRecord) -> extension.HolderOfDomainKey:
     """Return the response entry for a security module's key pair that could decrypt a domain key."""
     return extension.HolderOfDomainKey(
         module_id=holder.module.hex(),

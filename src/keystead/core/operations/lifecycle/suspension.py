@@ -12,7 +12,7 @@ from keystead.core.domain.state import DomainKeyEntry
 from keystead.core.keys.description import to_api_timestamp
 from keystead.core.keys.metadata import HANDOVER_CONFIRMED_MARKER, HANDOVER_STARTED_MARKER, KeyMetadata, Suspension
 from keystead.core.keys.next_state import build_token_digest_fields
-from keystead.core.keys.record import KeyTransaction, TokenChange, VerifiedKeyRecord
+from keystead.core.keys.record import KeyTokenChange, KeyTransaction, VerifiedKeyRecord
 from keystead.core.keys.shredding import compute_suspension_progress, require_suspendable
 from keystead.core.keys.states import get_effective_state
 from keystead.core.operations.context import OperationContext, OperationResult, build_key_change
@@ -83,7 +83,7 @@ def hand_over_key(
         change = build_key_change(context, key, suspended=suspended)
     else:
         require_suspendable(key.metadata)
-        sealed_key, tokens = structs.astuple(context.vault.handover.begin(key))
+        sealed_key, tokens = structs.astuple(context.vault.handover.encrypt_material_for_owner(key))
         suspended = Suspension(
             context.now, sha256(sealed_key), HANDOVER_STARTED_MARKER, context.vault.newest_domain_key
         )
@@ -138,9 +138,9 @@ def reinstate_key(
     if key.metadata.suspended is None:
         raise ServiceError("KMSInvalidStateException", f"{key.metadata.arn} is not suspended.")
     if key.metadata.suspended.is_handed_over:
-        tokens = _restore_handed_over_tokens(context, key, key.metadata.suspended, request)
+        tokens = _restore_tokens_from_owner_copy(context, key, key.metadata.suspended, request)
     else:
-        with _get_lock_key(context, key.metadata.suspended, request) as lock_key:
+        with _get_suspension_key(context, key.metadata.suspended, request) as lock_key:
             try:
                 tokens = context.vault.reinstate(key, lock_key)
             except SealError:
@@ -155,16 +155,18 @@ def reinstate_key(
     )
 
 
-def _restore_handed_over_tokens(
+def _restore_tokens_from_owner_copy(
     context: OperationContext, key: VerifiedKeyRecord, suspended: Suspension, request: extension.ReinstateKeyRequest
-) -> tuple[TokenChange, ...]:
+) -> tuple[KeyTokenChange, ...]:
     """Return usable key tokens, rebuilt from the encrypted material (SealedKey) that the owner sent back."""
     if request.sealed_key is None or sha256(request.sealed_key) != suspended.holder:
         raise build_validation_error("SealedKey must be the sealed key that HandOverKey returned")
     return context.vault.handover.restore_key_tokens(key, request.sealed_key)
 
 
-def _get_lock_key(context: OperationContext, suspended: Suspension, request: extension.ReinstateKeyRequest) -> Secret:
+def _get_suspension_key(
+    context: OperationContext, suspended: Suspension, request: extension.ReinstateKeyRequest
+) -> Secret:
     """Return the key that encrypts the suspended material.
 
     The request contains either that key or the owner's private key, which decrypts it.
@@ -174,7 +176,7 @@ def _get_lock_key(context: OperationContext, suspended: Suspension, request: ext
     if request.private_key is None or request.lock_key is not None:
         raise build_validation_error("Specify exactly one of LockKey and PrivateKey")
     try:
-        return context.vault.unlock(suspended, request.private_key)
+        return context.vault.decrypt_suspension_key(suspended, request.private_key)
     except FormatError as error:
         # The message distinguishes an unsupported format from a wrong key.
         raise build_validation_error(f"PrivateKey is {error}") from None
@@ -195,7 +197,7 @@ def describe_suspension(
             key_state=get_effective_state(key.metadata, context.now),
             suspension_status=progress.status,
             suspended_date=None if suspended is None else to_api_timestamp(suspended.since),
-            **_build_reinstatement_members(suspended),
+            **_build_reinstatement_fields(suspended),
             domain_version=context.domain.version,
             awaited_domain_keys=[entry.id.hex() for entry in progress.domain_keys if isinstance(entry, DomainKeyEntry)],
             holders=[describe_domain_key_holder(holder) for holder in progress.holders],
@@ -203,7 +205,7 @@ def describe_suspension(
     )
 
 
-def _build_reinstatement_members(suspended: Suspension | None) -> dict[str, Any]:
+def _build_reinstatement_fields(suspended: Suspension | None) -> dict[str, Any]:
     """Return the response members that the owner needs to reinstate the key."""
     if suspended is None:
         return {}

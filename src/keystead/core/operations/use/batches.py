@@ -7,7 +7,12 @@ from typing import Any, Final, TypeAlias
 import msgspec
 
 from keystead.core.keys.record import KeyTransaction, VerifiedKeyRecord
-from keystead.core.operations.context import BatchAuditGroup, OperationContext, OperationResult, open_changed_key
+from keystead.core.operations.context import (
+    BatchAuditGroup,
+    OperationContext,
+    OperationResult,
+    build_record_after_change,
+)
 from keystead.core.operations.lifecycle.last_usage import record_last_use
 from keystead.core.operations.lookup import KeyLookup, OptionalKeysLookup, RequiredKeysLookup, TokenSelector
 from keystead.core.operations.operation import LookupPlanner, Operation, authorize_request
@@ -25,7 +30,7 @@ from keystead.primitives.secret import wipe
 
 MAX_BATCH_KEYS: Final = 64
 """The number of different keys that one batch may name."""
-LAST_SLICE_TIME_LIMIT_MULTIPLIER: Final = 1.5
+FINAL_TIME_SLICE_EXTENSION_FACTOR: Final = 1.5
 """A module runs a batch in time slices. A slice may run this many times longer if few items are left, because starting
 another slice also costs time.
 """
@@ -131,11 +136,11 @@ def perform_batch(
     items = batch.items[part.begin :]
     results: list[_ItemResult] = []
     try:
-        with context.vault.share_message_keys():
+        with context.vault.reuse_derived_keys():
             for item, request in zip(items, build_requests(batch, items), strict=True):
                 results.append(permitted_items.perform(_get_key_selector(item), request))
                 remaining = len(items) - len(results)
-                if remaining and part.is_over(1 if 2 * remaining > len(results) else LAST_SLICE_TIME_LIMIT_MULTIPLIER):
+                if remaining and part.is_over(1 if 2 * remaining > len(results) else FINAL_TIME_SLICE_EXTENSION_FACTOR):
                     break
     except Exception:
         for secret in _iter_secrets(results):
@@ -151,7 +156,7 @@ def perform_batch(
         _build_batch_response(batch, items, results),
         permitted_items.created,
         secrets=tuple(_iter_secrets(results)),
-        uses=_group_key_uses(results),
+        uses=_build_audit_groups(results),
         old_versions=tuple(dict.fromkeys([old for _, result in successful for old in result.old_versions])),
         is_unfinished=end < len(batch.items),
     )
@@ -240,7 +245,7 @@ class _BatchRunner:
 
     def _add_created_key(self, change: KeyTransaction) -> VerifiedKeyRecord:
         """Add the key that an item created, and return it. A batch creates at most one key."""
-        key = open_changed_key(self._context, change)
+        key = build_record_after_change(self._context, change)
         self.created, self._keys = change, (*self._keys, key)
         self._found.clear()
         self._permitted.clear()
@@ -294,7 +299,7 @@ def _build_batch_response(batch: Any, items: Iterable[Any], results: Iterable[_I
     return extension.BatchResponse(key_id=common[-1].metadata.arn if common else None, items=entries)
 
 
-def _group_key_uses(results: Iterable[_ItemResult]) -> tuple[BatchAuditGroup, ...]:
+def _build_audit_groups(results: Iterable[_ItemResult]) -> tuple[BatchAuditGroup, ...]:
     """Return the audit information, with one entry for each group of items that used the same keys."""
     by_keys: defaultdict[tuple[VerifiedKeyRecord, ...], list[_ItemResult]] = defaultdict(list)
     latest: tuple[VerifiedKeyRecord, ...] | None = None

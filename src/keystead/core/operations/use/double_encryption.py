@@ -10,7 +10,7 @@ from collections.abc import Callable, Mapping
 from keystead.core.keys.record import VerifiedKeyRecord
 from keystead.core.operations.context import OperationContext
 from keystead.core.operations.key_store_port import KeyStoreAction, KeyStoreResult
-from keystead.core.operations.key_stores import build_key_action
+from keystead.core.operations.key_stores import build_backing_key_action
 from keystead.core.ports import Buffer
 from keystead.core.tokens.ciphertext_blob import CiphertextBlob, KeyStoreCiphertextBlob
 from keystead.errors import FormatError, KeysteadError, ServiceError
@@ -54,7 +54,9 @@ def remove_outer_layer(
         raise ServiceError("InvalidCiphertextException")
     if isinstance(blob, CiphertextBlob):
         return blob
-    response = context.key_stores.get_response(context, build_key_action(key.metadata, "decrypt", lambda: blob.layer))
+    response = context.key_stores.get_response(
+        context, build_backing_key_action(key.metadata, "decrypt", lambda: blob.layer)
+    )
     try:
         inner = CiphertextBlob.decode(response.content)
     except FormatError as error:
@@ -81,7 +83,7 @@ def generate_mixed_random(context: OperationContext, store: str, size: int) -> b
 
 
 def _encrypt_in_store(context: OperationContext, key: VerifiedKeyRecord, make: Callable[[], bytes]) -> KeyStoreResult:
-    return context.key_stores.get_response(context, build_key_action(key.metadata, "encrypt", make))
+    return context.key_stores.get_response(context, build_backing_key_action(key.metadata, "encrypt", make))
 
 
 def _encode_outer_blob(key: VerifiedKeyRecord, response: KeyStoreResult) -> bytes:

@@ -6,7 +6,7 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
-from keystead.core.keys.description import get_visible_material_id
+from keystead.core.keys.description import get_material_id_for_response
 from keystead.core.keys.metadata import KeyVersion
 from keystead.core.keys.record import PUBLIC_KEY_ATTACHMENT, VerifiedKeyRecord
 from keystead.core.keys.specs import SYMMETRIC_DEFAULT
@@ -59,7 +59,7 @@ class DecryptionParameters(msgspec.Struct, frozen=True, gc=False):
     """The name of the request member that identifies the key, for error messages."""
 
 
-def get_decrypt_source(request: DecryptRequest) -> DecryptionParameters:
+def get_decrypt_parameters(request: DecryptRequest) -> DecryptionParameters:
     """Return the decryption parameters of a Decrypt request."""
     return DecryptionParameters(
         request.ciphertext_blob,
@@ -71,7 +71,7 @@ def get_decrypt_source(request: DecryptRequest) -> DecryptionParameters:
     )
 
 
-def get_reencrypt_source(request: ReEncryptRequest) -> DecryptionParameters:
+def get_reencrypt_source_parameters(request: ReEncryptRequest) -> DecryptionParameters:
     """Return the decryption parameters of a ReEncrypt request."""
     return DecryptionParameters(
         request.ciphertext_blob,
@@ -122,12 +122,12 @@ def decode_ciphertext_blob(ciphertext: bytes) -> CiphertextBlob | KeyStoreCipher
 
 def plan_decrypt_lookup(request: DecryptRequest, account: AccountId, region: Region) -> RequiredKeysLookup:
     """Return the lookup for the ciphertext's key."""
-    return RequiredKeysLookup((plan_source_key_lookup(get_decrypt_source(request), account, region),))
+    return RequiredKeysLookup((plan_source_key_lookup(get_decrypt_parameters(request), account, region),))
 
 
 def plan_reencrypt_lookup(request: ReEncryptRequest, account: AccountId, region: Region) -> RequiredKeysLookup:
     """Return the lookup for the ciphertext's key and the destination key."""
-    source = plan_source_key_lookup(get_reencrypt_source(request), account, region)
+    source = plan_source_key_lookup(get_reencrypt_source_parameters(request), account, region)
     return RequiredKeysLookup(
         (source, KeyLookup(parse_key_reference(request.destination_key_id, account, region), "newest"))
     )
@@ -159,19 +159,19 @@ def make_encrypt_handler(
 def decrypt(context: OperationContext, request: DecryptRequest, keys: tuple[VerifiedKeyRecord, ...]) -> OperationResult:
     """Decrypt with the key version that the ciphertext names."""
     (key,) = keys
-    version, plaintext = _decrypt_with_service_fallback(context, get_decrypt_source(request), key)
+    version, plaintext = _decrypt_customer_or_service_data(context, get_decrypt_parameters(request), key)
     delivered = deliver_secret(context, plaintext)
     response = DecryptResponse(
         key_id=key.metadata.arn,
         plaintext=delivered.plaintext,
         ciphertext_for_recipient=delivered.enveloped,
         encryption_algorithm=request.encryption_algorithm or SYMMETRIC_DEFAULT,
-        key_material_id=delivered.include_if_plaintext(get_visible_material_id(key.metadata, version)),
+        key_material_id=delivered.include_if_plaintext(get_material_id_for_response(key.metadata, version)),
     )
     return OperationResult(response, secrets=delivered.secrets, old_versions=_get_superseded_version(key, version))
 
 
-def _decrypt_with_service_fallback(
+def _decrypt_customer_or_service_data(
     context: OperationContext, source: DecryptionParameters, key: VerifiedKeyRecord
 ) -> tuple[KeyVersion, bytearray]:
     """Decrypt like ``decrypt_ciphertext``, but also accept data that the storage service encrypted for the customer.
@@ -197,12 +197,12 @@ def reencrypt(
     source, destination = keys
     reject_alias_to_less_protected_key(context, source, destination, request.destination_key_id)
     _decode_blob_for_key(
-        source, get_reencrypt_source(request)
+        source, get_reencrypt_source_parameters(request)
     )  # AWS KMS reports a wrong source key before a wrong destination
     algorithm = request.destination_encryption_algorithm or SYMMETRIC_DEFAULT
     require_usage(destination.metadata, "ReEncrypt", algorithm)
     seal = _make_encryptor(context, destination, algorithm, request.destination_encryption_context)
-    version, plaintext = decrypt_ciphertext(context, get_reencrypt_source(request), source, "ReEncrypt")
+    version, plaintext = decrypt_ciphertext(context, get_reencrypt_source_parameters(request), source, "ReEncrypt")
     try:
         check_plaintext_size(destination.metadata, algorithm, len(plaintext))
         blob = seal(plaintext)
@@ -215,8 +215,8 @@ def reencrypt(
             key_id=destination.metadata.arn,
             source_encryption_algorithm=request.source_encryption_algorithm or SYMMETRIC_DEFAULT,
             destination_encryption_algorithm=algorithm,
-            source_key_material_id=get_visible_material_id(source.metadata, version),
-            destination_key_material_id=get_visible_material_id(
+            source_key_material_id=get_material_id_for_response(source.metadata, version),
+            destination_key_material_id=get_material_id_for_response(
                 destination.metadata, destination.metadata.newest_version
             ),
         ),

@@ -6,11 +6,11 @@ from keystead.core.keys.attachments import decode_tags
 from keystead.core.keys.metadata import DOMAIN_HSM_STORE_ID, KeyMetadata
 from keystead.core.keys.record import POLICY_ATTACHMENT, TAGS_ATTACHMENT, VerifiedKeyRecord
 from keystead.core.operations import conditions
-from keystead.core.operations.context import OperationContext, OperationResult, open_changed_key
+from keystead.core.operations.context import OperationContext, OperationResult, build_record_after_change
 from keystead.core.operations.lifecycle.last_usage import record_last_use
 from keystead.core.operations.lifecycle.named_material import create_with_alias
 from keystead.core.operations.lookup import KeyLookup, OptionalKeysLookup, RequiredKeysLookup
-from keystead.core.operations.operation import Operation, is_key_hidden, perform_without_recording
+from keystead.core.operations.operation import Operation, must_hide_key_existence, perform_without_usage_tracking
 from keystead.core.operations.references import AliasReference, expand_key_name, parse_key_reference
 from keystead.core.operations.required_permissions import RequiredPermission, RequiredPermissions
 from keystead.core.operations.use.encryption import DecryptionParameters, plan_source_key_lookup
@@ -19,7 +19,7 @@ from keystead.core.protocols.aws_json.model import Shape
 from keystead.identifiers import AccountId, Region, is_alias_name
 
 
-class CiphertextRelease(Shape, frozen=True, kw_only=True):
+class OldKeyAuthorizationRequest(Shape, frozen=True, kw_only=True):
     """An internal request, the first step of ReKey, which checks the caller's permissions on the old key."""
 
     key_id: str | None
@@ -30,18 +30,20 @@ class CiphertextRelease(Shape, frozen=True, kw_only=True):
     is_protected_alike: bool = True
 
 
-def plan_release_lookup(request: CiphertextRelease, account: AccountId, region: Region) -> RequiredKeysLookup:
+def plan_old_key_authorization_lookup(
+    request: OldKeyAuthorizationRequest, account: AccountId, region: Region
+) -> RequiredKeysLookup:
     """Return the lookup for the ciphertext's key."""
     return RequiredKeysLookup((_plan_old_key_lookup(request, request.key_id, account, region),))
 
 
-def get_release_permissions(request: CiphertextRelease) -> RequiredPermissions:
+def get_old_key_permissions(request: OldKeyAuthorizationRequest) -> RequiredPermissions:
     """Return the permissions that the caller needs on the old key to re-encrypt its ciphertexts under another."""
     always = RequiredPermission("keystead:ReKey", 0)
     return (always,) if request.is_protected_alike else (always, RequiredPermission("keystead:ReKeyToOtherKey", 0))
 
 
-def get_release_conditions(inputs: conditions.ConditionInputs[CiphertextRelease]) -> conditions.ConditionKeys:
+def get_old_key_conditions(inputs: conditions.ConditionInputs[OldKeyAuthorizationRequest]) -> conditions.ConditionKeys:
     """Return the condition keys of the encryption context, and ``keystead:NewKey`` if the new key exists."""
     request = inputs.request
     values = conditions.get_encryption_context_conditions(request.encryption_context)
@@ -76,12 +78,12 @@ def rekey(
     if (
         old is not None
         and new is not None
-        and is_key_hidden(reencrypt, context, _build_reencrypt_request(request), (old, new), 1)
+        and must_hide_key_existence(reencrypt, context, _build_reencrypt_request(request), (old, new), 1)
     ):
         # Treat a key that the caller must not know about as missing. Otherwise the result of the permission check on
         # the old key would reveal that the new key exists.
         new = None
-    release_request = CiphertextRelease(
+    release_request = OldKeyAuthorizationRequest(
         key_id=request.old_key_id,
         ciphertext_blob=request.ciphertext_blob,
         encryption_context=request.encryption_context,
@@ -91,7 +93,7 @@ def rekey(
     if old is None:
         raise release.build_not_found_error(release_request, context.claims, 0, lookups[0].reference)
     # First, so that a caller who may not re-key learns nothing of the new key.
-    perform_without_recording(release, context, release_request, (old,))
+    perform_without_usage_tracking(release, context, release_request, (old,))
     change, alias = None, lookups[-1].reference
     if new is None:
         accounts = {old.metadata.account, context.account}
@@ -104,13 +106,13 @@ def rekey(
             create,
             check_alias,
             context,
-            _build_create_successor_key_request(old.metadata, tags),
+            _build_create_new_key_request(old.metadata, tags),
             alias.alias,
             inherited={POLICY_ATTACHMENT: old.get_attachment(POLICY_ATTACHMENT)},
             successor_of=old.metadata,
         )
-        new = open_changed_key(context, change)
-    result = perform_without_recording(reencrypt, context, _build_reencrypt_request(request), (old, new))
+        new = build_record_after_change(context, change)
+    result = perform_without_usage_tracking(reencrypt, context, _build_reencrypt_request(request), (old, new))
     response = extension.ReKeyResponse(
         ciphertext_blob=getattr(result.response, "ciphertext_blob", b""),
         old_key_id=old.metadata.arn,
@@ -126,15 +128,19 @@ def perform_single_rekey(
     keys: tuple[VerifiedKeyRecord, ...],
 ) -> OperationResult:
     """Perform a single ReKey as defined by ``operation``, and record the last use of the keys."""
-    return record_last_use(operation.name, context, keys, perform_without_recording(operation, context, request, keys))
+    return record_last_use(
+        operation.name, context, keys, perform_without_usage_tracking(operation, context, request, keys)
+    )
 
 
-def _build_create_successor_key_request(
-    old: KeyMetadata, tags: list[shapes.Tag] | None = None
-) -> shapes.CreateKeyRequest:
+def _build_create_new_key_request(old: KeyMetadata, tags: list[shapes.Tag] | None = None) -> shapes.CreateKeyRequest:
     """Build the CreateKey request for ReKey's new key. If the old key is in the domain's HSMs, so is the new one."""
     request = shapes.CreateKeyRequest(tags=tags or None)
-    return replace(request, origin=old.origin, custom_key_store_id=DOMAIN_HSM_STORE_ID) if old.is_in_hsms else request
+    return (
+        replace(request, origin=old.origin, custom_key_store_id=DOMAIN_HSM_STORE_ID)
+        if old.is_in_domain_hsms
+        else request
+    )
 
 
 def _has_equal_protection(old: KeyMetadata, new: KeyMetadata | None) -> bool:
@@ -153,7 +159,7 @@ def _has_equal_protection(old: KeyMetadata, new: KeyMetadata | None) -> bool:
         return False
     if new is None:
         return conditions.get_new_key_attribute_conditions(
-            _build_create_successor_key_request(old)
+            _build_create_new_key_request(old)
         ) == conditions.get_key_attribute_conditions(old)
     is_successor = (new.account, new.rekeyed_from) == (old.account, old.key_id) and not new.grants
     return is_successor and _get_protection_attributes(new) == _get_protection_attributes(old)
@@ -169,7 +175,7 @@ def _get_key_store_id(key: KeyMetadata) -> str | None:
 
 
 def _plan_old_key_lookup(
-    request: CiphertextRelease | extension.ReKeyRequest, key_id: str | None, account: AccountId, region: Region
+    request: OldKeyAuthorizationRequest | extension.ReKeyRequest, key_id: str | None, account: AccountId, region: Region
 ) -> KeyLookup:
     source = DecryptionParameters(
         request.ciphertext_blob,

@@ -18,13 +18,13 @@ MAX_BODY_LIMIT_BYTES: Final = 1024 * 1024
 under the service model.
 """
 
-UNBOUNDED_MEMBER_BYTES: Final = 64 * 1024
+UNBOUNDED_MEMBER_ALLOWANCE_BYTES: Final = 64 * 1024
 """Allowance for a member without a limit in the model, such as an encryption context. Service limits are far lower."""
 
 BYTES_PER_CHARACTER: Final = 2
 """Quotes, backslashes and line ends, which are frequent in policies, take two bytes in JSON."""
 
-PUNCTUATION_BYTES: Final = 8
+JSON_PUNCTUATION_ALLOWANCE_BYTES: Final = 8
 """Allowance for the quotes, colon, comma and spaces around one member or element."""
 
 MAX_SCALAR_BYTES: Final = 64
@@ -47,15 +47,18 @@ def get_body_limit(operation: str) -> int:
 def _estimate_max_bytes(declared: inspect.Type) -> int:
     match get_member_type(declared).type:
         case inspect.StructType(fields=fields):
-            return sum(len(field.encode_name) + PUNCTUATION_BYTES + _estimate_max_bytes(field.type) for field in fields)
+            return sum(
+                len(field.encode_name) + JSON_PUNCTUATION_ALLOWANCE_BYTES + _estimate_max_bytes(field.type)
+                for field in fields
+            )
         case inspect.ListType(item_type=item, max_length=int(max_length)):
-            return max_length * (_estimate_max_bytes(item) + PUNCTUATION_BYTES)
+            return max_length * (_estimate_max_bytes(item) + JSON_PUNCTUATION_ALLOWANCE_BYTES)
         case inspect.BytesType(max_length=int(max_length)):
             return 4 * (max_length // 3 + 1)
         case inspect.StrType(max_length=int(max_length)):
             return BYTES_PER_CHARACTER * max_length
         case inspect.ListType() | inspect.DictType() | inspect.BytesType() | inspect.StrType():
-            return UNBOUNDED_MEMBER_BYTES
+            return UNBOUNDED_MEMBER_ALLOWANCE_BYTES
         case _:
             return MAX_SCALAR_BYTES
 

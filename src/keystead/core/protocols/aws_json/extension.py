@@ -14,36 +14,38 @@ from msgspec import Meta
 from keystead.core.protocols.aws_json import kmip, shapes
 from keystead.core.protocols.aws_json.model import KEYSTEAD_TARGET_PREFIX, Blob, ModelledOperation, Shape, Timestamp
 
-SHRED_KEY: Final = f"{KEYSTEAD_TARGET_PREFIX}ShredKey"
-DESCRIBE_SHREDDING: Final = f"{KEYSTEAD_TARGET_PREFIX}DescribeShredding"
-PUT_SHREDDING_RULE: Final = f"{KEYSTEAD_TARGET_PREFIX}PutShreddingRule"
-DELETE_SHREDDING_RULE: Final = f"{KEYSTEAD_TARGET_PREFIX}DeleteShreddingRule"
+SHRED_KEY_OPERATION: Final = f"{KEYSTEAD_TARGET_PREFIX}ShredKey"
+DESCRIBE_SHREDDING_OPERATION: Final = f"{KEYSTEAD_TARGET_PREFIX}DescribeShredding"
+PUT_SHREDDING_RULE_OPERATION: Final = f"{KEYSTEAD_TARGET_PREFIX}PutShreddingRule"
+DELETE_SHREDDING_RULE_OPERATION: Final = f"{KEYSTEAD_TARGET_PREFIX}DeleteShreddingRule"
 
-SUSPEND_KEY: Final = f"{KEYSTEAD_TARGET_PREFIX}SuspendKey"
-REINSTATE_KEY: Final = f"{KEYSTEAD_TARGET_PREFIX}ReinstateKey"
-HAND_OVER_KEY: Final = f"{KEYSTEAD_TARGET_PREFIX}HandOverKey"
-CONFIRM_HANDOVER: Final = f"{KEYSTEAD_TARGET_PREFIX}ConfirmHandover"
-DESCRIBE_SUSPENSION: Final = f"{KEYSTEAD_TARGET_PREFIX}DescribeSuspension"
+SUSPEND_KEY_OPERATION: Final = f"{KEYSTEAD_TARGET_PREFIX}SuspendKey"
+REINSTATE_KEY_OPERATION: Final = f"{KEYSTEAD_TARGET_PREFIX}ReinstateKey"
+HAND_OVER_KEY_OPERATION: Final = f"{KEYSTEAD_TARGET_PREFIX}HandOverKey"
+CONFIRM_HANDOVER_OPERATION: Final = f"{KEYSTEAD_TARGET_PREFIX}ConfirmHandover"
+DESCRIBE_SUSPENSION_OPERATION: Final = f"{KEYSTEAD_TARGET_PREFIX}DescribeSuspension"
 
-DESCRIBE_DOMAIN: Final = f"{KEYSTEAD_TARGET_PREFIX}DescribeDomain"
-DESCRIBE_PLACEMENT: Final = f"{KEYSTEAD_TARGET_PREFIX}DescribePlacement"
+DESCRIBE_DOMAIN_OPERATION: Final = f"{KEYSTEAD_TARGET_PREFIX}DescribeDomain"
+DESCRIBE_PLACEMENT_OPERATION: Final = f"{KEYSTEAD_TARGET_PREFIX}DescribePlacement"
 
-LOOKUP_EVENTS: Final = f"{KEYSTEAD_TARGET_PREFIX}LookupEvents"
-COUNT_EVENTS: Final = f"{KEYSTEAD_TARGET_PREFIX}CountEvents"
+LOOKUP_EVENTS_OPERATION: Final = f"{KEYSTEAD_TARGET_PREFIX}LookupEvents"
+COUNT_EVENTS_OPERATION: Final = f"{KEYSTEAD_TARGET_PREFIX}CountEvents"
 
-SEARCH_KEYS: Final = f"{KEYSTEAD_TARGET_PREFIX}SearchKeys"
-CHECK_PERMISSIONS: Final = f"{KEYSTEAD_TARGET_PREFIX}CheckPermissions"
+SEARCH_KEYS_OPERATION: Final = f"{KEYSTEAD_TARGET_PREFIX}SearchKeys"
+CHECK_PERMISSIONS_OPERATION: Final = f"{KEYSTEAD_TARGET_PREFIX}CheckPermissions"
 
-CREATE_KEY: Final = f"{KEYSTEAD_TARGET_PREFIX}CreateKey"
-ENCRYPT: Final = f"{KEYSTEAD_TARGET_PREFIX}Encrypt"
-ENCRYPT_BATCH: Final = f"{KEYSTEAD_TARGET_PREFIX}EncryptBatch"
-DECRYPT_BATCH: Final = f"{KEYSTEAD_TARGET_PREFIX}DecryptBatch"
-GENERATE_DATA_KEY_BATCH: Final = f"{KEYSTEAD_TARGET_PREFIX}GenerateDataKeyBatch"
-LIST_KEY_MATERIALS: Final = f"{KEYSTEAD_TARGET_PREFIX}ListKeyMaterials"
-END_KEY_MATERIAL: Final = f"{KEYSTEAD_TARGET_PREFIX}EndKeyMaterial"
-REKEY: Final = f"{KEYSTEAD_TARGET_PREFIX}ReKey"
-REKEY_BATCH: Final = f"{KEYSTEAD_TARGET_PREFIX}ReKeyBatch"
-BATCH_OPERATIONS: Final = frozenset({ENCRYPT_BATCH, DECRYPT_BATCH, GENERATE_DATA_KEY_BATCH, REKEY_BATCH})
+CREATE_KEY_OPERATION: Final = f"{KEYSTEAD_TARGET_PREFIX}CreateKey"
+ENCRYPT_OPERATION: Final = f"{KEYSTEAD_TARGET_PREFIX}Encrypt"
+ENCRYPT_BATCH_OPERATION: Final = f"{KEYSTEAD_TARGET_PREFIX}EncryptBatch"
+DECRYPT_BATCH_OPERATION: Final = f"{KEYSTEAD_TARGET_PREFIX}DecryptBatch"
+GENERATE_DATA_KEY_BATCH_OPERATION: Final = f"{KEYSTEAD_TARGET_PREFIX}GenerateDataKeyBatch"
+LIST_KEY_MATERIALS_OPERATION: Final = f"{KEYSTEAD_TARGET_PREFIX}ListKeyMaterials"
+END_KEY_MATERIAL_OPERATION: Final = f"{KEYSTEAD_TARGET_PREFIX}EndKeyMaterial"
+REKEY_OPERATION: Final = f"{KEYSTEAD_TARGET_PREFIX}ReKey"
+REKEY_BATCH_OPERATION: Final = f"{KEYSTEAD_TARGET_PREFIX}ReKeyBatch"
+BATCH_OPERATIONS: Final = frozenset(
+    {ENCRYPT_BATCH_OPERATION, DECRYPT_BATCH_OPERATION, GENERATE_DATA_KEY_BATCH_OPERATION, REKEY_BATCH_OPERATION}
+)
 _BATCH_SIZE_LIMITS: Final = Meta(min_length=1, max_length=1_000)
 
 ShreddingStatus: TypeAlias = Literal["NONE", "SHRED_PENDING", "SHRED_COMPLETE"]
@@ -726,42 +728,46 @@ class CountEventsResponse(Shape, frozen=True, kw_only=True):
 
 _COMMON_ERRORS: Final = frozenset({"NotFoundException", "InvalidArnException", "KMSInternalException"})
 _ERRORS_BY_OPERATION: Final[Mapping[str, frozenset[str]]] = {
-    COUNT_EVENTS: frozenset({"InvalidTimeRangeException", "KMSInternalException"}),
-    CREATE_KEY: _COMMON_ERRORS | {"AlreadyExistsException"},
-    DESCRIBE_DOMAIN: frozenset({"KMSInternalException"}),
-    LOOKUP_EVENTS: frozenset({"InvalidNextTokenException", "InvalidTimeRangeException", "KMSInternalException"}),
-    kmip.CREATE_KMIP_OBJECTS: frozenset({"AlreadyExistsException", "LimitExceededException", "KMSInternalException"}),
-    kmip.LIST_KMIP_OBJECTS: frozenset({"InvalidMarkerException", "KMSInternalException"}),
-    kmip.UPDATE_KMIP_OBJECT: _COMMON_ERRORS | {"AlreadyExistsException", "ConflictException"},
-    SEARCH_KEYS: frozenset({"InvalidMarkerException", "KMSInternalException"}),
+    COUNT_EVENTS_OPERATION: frozenset({"InvalidTimeRangeException", "KMSInternalException"}),
+    CREATE_KEY_OPERATION: _COMMON_ERRORS | {"AlreadyExistsException"},
+    DESCRIBE_DOMAIN_OPERATION: frozenset({"KMSInternalException"}),
+    LOOKUP_EVENTS_OPERATION: frozenset(
+        {"InvalidNextTokenException", "InvalidTimeRangeException", "KMSInternalException"}
+    ),
+    kmip.CREATE_KMIP_OBJECTS_OPERATION: frozenset(
+        {"AlreadyExistsException", "LimitExceededException", "KMSInternalException"}
+    ),
+    kmip.LIST_KMIP_OBJECTS_OPERATION: frozenset({"InvalidMarkerException", "KMSInternalException"}),
+    kmip.UPDATE_KMIP_OBJECT_OPERATION: _COMMON_ERRORS | {"AlreadyExistsException", "ConflictException"},
+    SEARCH_KEYS_OPERATION: frozenset({"InvalidMarkerException", "KMSInternalException"}),
 }
 """The error codes of operations that do not use ``_COMMON_ERRORS``."""
 
 _SHAPES: Final[tuple[tuple[str, type[Shape], type[Shape]], ...]] = (
-    (SHRED_KEY, ShredKeyRequest, ShredKeyResponse),
-    (DESCRIBE_SHREDDING, DescribeShreddingRequest, DescribeShreddingResponse),
-    (PUT_SHREDDING_RULE, PutShreddingRuleRequest, PutShreddingRuleResponse),
-    (DELETE_SHREDDING_RULE, DeleteShreddingRuleRequest, DeleteShreddingRuleResponse),
-    (SUSPEND_KEY, SuspendKeyRequest, SuspendKeyResponse),
-    (HAND_OVER_KEY, HandOverKeyRequest, HandOverKeyResponse),
-    (CONFIRM_HANDOVER, ConfirmHandoverRequest, SuspendKeyResponse),
-    (REINSTATE_KEY, ReinstateKeyRequest, ReinstateKeyResponse),
-    (DESCRIBE_SUSPENSION, DescribeSuspensionRequest, DescribeSuspensionResponse),
-    (DESCRIBE_DOMAIN, DescribeDomainRequest, DescribeDomainResponse),
-    (DESCRIBE_PLACEMENT, DescribePlacementRequest, DescribePlacementResponse),
-    (LOOKUP_EVENTS, LookupEventsRequest, LookupEventsResponse),
-    (COUNT_EVENTS, CountEventsRequest, CountEventsResponse),
-    (SEARCH_KEYS, SearchKeysRequest, SearchKeysResponse),
-    (CHECK_PERMISSIONS, CheckPermissionsRequest, CheckPermissionsResponse),
-    (CREATE_KEY, CreateNamedKeyRequest, CreateNamedKeyResponse),
-    (ENCRYPT, DesignatedEncryptRequest, DesignatedEncryptResponse),
-    (ENCRYPT_BATCH, EncryptBatchRequest, BatchResponse),
-    (DECRYPT_BATCH, DecryptBatchRequest, BatchResponse),
-    (GENERATE_DATA_KEY_BATCH, GenerateDataKeyBatchRequest, BatchResponse),
-    (LIST_KEY_MATERIALS, ListKeyMaterialsRequest, ListKeyMaterialsResponse),
-    (END_KEY_MATERIAL, EndKeyMaterialRequest, EndKeyMaterialResponse),
-    (REKEY, ReKeyRequest, ReKeyResponse),
-    (REKEY_BATCH, ReKeyBatchRequest, BatchResponse),
+    (SHRED_KEY_OPERATION, ShredKeyRequest, ShredKeyResponse),
+    (DESCRIBE_SHREDDING_OPERATION, DescribeShreddingRequest, DescribeShreddingResponse),
+    (PUT_SHREDDING_RULE_OPERATION, PutShreddingRuleRequest, PutShreddingRuleResponse),
+    (DELETE_SHREDDING_RULE_OPERATION, DeleteShreddingRuleRequest, DeleteShreddingRuleResponse),
+    (SUSPEND_KEY_OPERATION, SuspendKeyRequest, SuspendKeyResponse),
+    (HAND_OVER_KEY_OPERATION, HandOverKeyRequest, HandOverKeyResponse),
+    (CONFIRM_HANDOVER_OPERATION, ConfirmHandoverRequest, SuspendKeyResponse),
+    (REINSTATE_KEY_OPERATION, ReinstateKeyRequest, ReinstateKeyResponse),
+    (DESCRIBE_SUSPENSION_OPERATION, DescribeSuspensionRequest, DescribeSuspensionResponse),
+    (DESCRIBE_DOMAIN_OPERATION, DescribeDomainRequest, DescribeDomainResponse),
+    (DESCRIBE_PLACEMENT_OPERATION, DescribePlacementRequest, DescribePlacementResponse),
+    (LOOKUP_EVENTS_OPERATION, LookupEventsRequest, LookupEventsResponse),
+    (COUNT_EVENTS_OPERATION, CountEventsRequest, CountEventsResponse),
+    (SEARCH_KEYS_OPERATION, SearchKeysRequest, SearchKeysResponse),
+    (CHECK_PERMISSIONS_OPERATION, CheckPermissionsRequest, CheckPermissionsResponse),
+    (CREATE_KEY_OPERATION, CreateNamedKeyRequest, CreateNamedKeyResponse),
+    (ENCRYPT_OPERATION, DesignatedEncryptRequest, DesignatedEncryptResponse),
+    (ENCRYPT_BATCH_OPERATION, EncryptBatchRequest, BatchResponse),
+    (DECRYPT_BATCH_OPERATION, DecryptBatchRequest, BatchResponse),
+    (GENERATE_DATA_KEY_BATCH_OPERATION, GenerateDataKeyBatchRequest, BatchResponse),
+    (LIST_KEY_MATERIALS_OPERATION, ListKeyMaterialsRequest, ListKeyMaterialsResponse),
+    (END_KEY_MATERIAL_OPERATION, EndKeyMaterialRequest, EndKeyMaterialResponse),
+    (REKEY_OPERATION, ReKeyRequest, ReKeyResponse),
+    (REKEY_BATCH_OPERATION, ReKeyBatchRequest, BatchResponse),
     *kmip.KMIP_SHAPES,
 )
 KEYSTEAD_OPERATIONS: Final[Mapping[str, ModelledOperation]] = MappingProxyType(

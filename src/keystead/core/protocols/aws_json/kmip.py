@@ -10,12 +10,12 @@ from msgspec import Meta
 from keystead.core.protocols.aws_json import shapes
 from keystead.core.protocols.aws_json.model import KEYSTEAD_TARGET_PREFIX, Shape
 
-CREATE_KMIP_OBJECTS: Final = f"{KEYSTEAD_TARGET_PREFIX}CreateKmipObjects"
-DESCRIBE_KMIP_OBJECT: Final = f"{KEYSTEAD_TARGET_PREFIX}DescribeKmipObject"
-DESTROY_KMIP_OBJECT: Final = f"{KEYSTEAD_TARGET_PREFIX}DestroyKmipObject"
-GET_KMIP_OBJECT: Final = f"{KEYSTEAD_TARGET_PREFIX}GetKmipObject"
-LIST_KMIP_OBJECTS: Final = f"{KEYSTEAD_TARGET_PREFIX}ListKmipObjects"
-UPDATE_KMIP_OBJECT: Final = f"{KEYSTEAD_TARGET_PREFIX}UpdateKmipObject"
+CREATE_KMIP_OBJECTS_OPERATION: Final = f"{KEYSTEAD_TARGET_PREFIX}CreateKmipObjects"
+DESCRIBE_KMIP_OBJECT_OPERATION: Final = f"{KEYSTEAD_TARGET_PREFIX}DescribeKmipObject"
+DESTROY_KMIP_OBJECT_OPERATION: Final = f"{KEYSTEAD_TARGET_PREFIX}DestroyKmipObject"
+GET_KMIP_OBJECT_OPERATION: Final = f"{KEYSTEAD_TARGET_PREFIX}GetKmipObject"
+LIST_KMIP_OBJECTS_OPERATION: Final = f"{KEYSTEAD_TARGET_PREFIX}ListKmipObjects"
+UPDATE_KMIP_OBJECT_OPERATION: Final = f"{KEYSTEAD_TARGET_PREFIX}UpdateKmipObject"
 
 MAX_VALUE_BYTES: Final = 8_192
 MAX_RANDOM_VALUE_BYTES: Final = 1_024
@@ -102,12 +102,12 @@ class UpdateKmipObjectRequest(Shape, frozen=True, kw_only=True):
 
 
 KMIP_SHAPES: Final[tuple[tuple[str, type[Shape], type[Shape]], ...]] = (
-    (CREATE_KMIP_OBJECTS, CreateKmipObjectsRequest, KmipObjectList),
-    (DESCRIBE_KMIP_OBJECT, DescribeKmipObjectRequest, KmipObject),
-    (DESTROY_KMIP_OBJECT, KmipObjectRequest, shapes.ScheduleKeyDeletionResponse),
-    (GET_KMIP_OBJECT, KmipObjectRequest, KmipObject),
-    (LIST_KMIP_OBJECTS, ListKmipObjectsRequest, KmipObjectList),
-    (UPDATE_KMIP_OBJECT, UpdateKmipObjectRequest, KmipObject),
+    (CREATE_KMIP_OBJECTS_OPERATION, CreateKmipObjectsRequest, KmipObjectList),
+    (DESCRIBE_KMIP_OBJECT_OPERATION, DescribeKmipObjectRequest, KmipObject),
+    (DESTROY_KMIP_OBJECT_OPERATION, KmipObjectRequest, shapes.ScheduleKeyDeletionResponse),
+    (GET_KMIP_OBJECT_OPERATION, KmipObjectRequest, KmipObject),
+    (LIST_KMIP_OBJECTS_OPERATION, ListKmipObjectsRequest, KmipObjectList),
+    (UPDATE_KMIP_OBJECT_OPERATION, UpdateKmipObjectRequest, KmipObject),
 )
 """The name, request and response of each operation."""
 KMIP_OPERATIONS: Final = frozenset(name for name, _, _ in KMIP_SHAPES)

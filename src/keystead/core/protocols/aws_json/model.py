@@ -8,7 +8,7 @@ from msgspec import Meta, Struct
 KMS_TARGET_PREFIX: Final = "TrentService."
 KEYSTEAD_TARGET_PREFIX: Final = "Keystead."
 """Prefix of Keystead's own operations. It is part of their names too, so they cannot clash with those of AWS KMS."""
-DEFAULT_KEY_OPERATIONS: Final = frozenset(
+OPERATIONS_WITH_DEFAULT_KEY: Final = frozenset(
     {"Keystead.Encrypt", "Keystead.EncryptBatch", "Keystead.GenerateDataKeyBatch"}
 )
 """Operations that use the caller's default key if a request names none. Version 0.1 has none of them."""

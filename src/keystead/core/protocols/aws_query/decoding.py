@@ -21,9 +21,11 @@ from keystead.core.protocols.aws_json.model import Shape
 from keystead.errors import ServiceError
 
 CONTENT_TYPE: Final = "application/x-www-form-urlencoded"
-STS: Final = "sts"
-IAM: Final = "iam"
-API_VERSIONS: Final[Mapping[str, str]] = MappingProxyType({STS: "2011-06-15", IAM: "2010-05-08"})
+STS_SERVICE_NAME: Final = "sts"
+IAM_SERVICE_NAME: Final = "iam"
+API_VERSIONS: Final[Mapping[str, str]] = MappingProxyType(
+    {STS_SERVICE_NAME: "2011-06-15", IAM_SERVICE_NAME: "2010-05-08"}
+)
 """The value of the Version parameter for each service."""
 MAX_BODY_BYTES: Final = 131_072
 """Large enough for the longest policy with every character percent-encoded."""
@@ -32,7 +34,7 @@ _PARAMETER_NAME_PATTERN: Final = re.compile(r"[A-Za-z0-9]{1,128}(?:\.[A-Za-z0-9]
 """Matches names such as ``Tags.member.1.Key``."""
 _INTEGER_PATTERN: Final = re.compile(r"0|-?[1-9][0-9]{0,19}")
 """Bounded, because Python refuses to convert a number with thousands of digits."""
-_NOUNS_BY_TYPE: Final[Mapping[type, str]] = {
+_TYPE_DESCRIPTIONS: Final[Mapping[type, str]] = {
     inspect.BoolType: "true or false",
     inspect.IntType: "a number",
     inspect.ListType: "a list",
@@ -191,5 +193,5 @@ def _describe_value_violations(kind: MemberType, value: Value, path: str) -> Ite
         case inspect.BoolType(), str() if value.lower() in ("true", "false", "1", "0"):
             pass
         case _:
-            expected = _NOUNS_BY_TYPE.get(type(kind.type), "a string")
+            expected = _TYPE_DESCRIPTIONS.get(type(kind.type), "a string")
             yield f"Value at '{path}' failed to satisfy constraint: Member must be {expected}"

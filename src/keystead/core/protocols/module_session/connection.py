@@ -11,7 +11,7 @@ from typing import Final
 import msgspec
 
 from keystead.core.ports import Buffer
-from keystead.core.protocols.module_session.frame import ConnectionAddress, FrameEndpoint, create_module_endpoint
+from keystead.core.protocols.module_session.frame import ConnectionIdentity, FrameEndpoint, create_module_endpoint
 from keystead.core.protocols.module_session.messages import Attach, AttachResponse, Greeting
 from keystead.errors import AlreadyAttached, NotAttached, SessionExpired, UnknownOperator, WrongOperator
 from keystead.identifiers import OperatorId
@@ -84,7 +84,7 @@ class ModuleSideConnection:
         # An eavesdropper could replay the attach message, so it authenticates nobody. The first frame does, because
         # only the holder of the session key can make one.
         self._frames = create_module_endpoint(
-            session_key, ConnectionAddress.from_greeting(self.greeting, attach.client_nonce)
+            session_key, ConnectionIdentity.from_greeting(self.greeting, attach.client_nonce)
         )
         self._owner = owner
         self.state = after

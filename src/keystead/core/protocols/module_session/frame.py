@@ -27,13 +27,13 @@ MAX_FRAMES_PER_CONNECTION: Final = 2**32
 _FRAME_KEY_BYTES: Final = 32
 _DIRECTION_OFFSET: Final = 2
 _MODULE_ID_SLICE: Final = slice(3, 19)
-_INCARNATION_SLICE: Final = slice(19, 35)
+_MODULE_RUN_ID_SLICE: Final = slice(19, 35)
 _CONNECTION_ID_SLICE: Final = slice(35, 67)
 _SEQUENCE_NUMBER_SLICE: Final = slice(67, 75)
 FRAME_HEADER_BYTES: Final = 75
 _ADDRESS_FIELD_ERRORS: Final = (
     (_MODULE_ID_SLICE, errors.WrongModule, "another module"),
-    (_INCARNATION_SLICE, errors.WrongIncarnation, "another start of this module"),
+    (_MODULE_RUN_ID_SLICE, errors.WrongIncarnation, "another start of this module"),
     (_CONNECTION_ID_SLICE, errors.WrongConnection, "another connection"),
 )
 
@@ -50,7 +50,7 @@ class Direction(IntEnum):
 _KEY_LABELS: Final = {Direction.REQUEST: Label.FRAME_REQUEST, Direction.RESPONSE: Label.FRAME_RESPONSE}
 
 
-class ConnectionAddress(msgspec.Struct, frozen=True, kw_only=True):
+class ConnectionIdentity(msgspec.Struct, frozen=True, kw_only=True):
     """The connection that frames belong to."""
 
     module: ModuleId
@@ -59,7 +59,7 @@ class ConnectionAddress(msgspec.Struct, frozen=True, kw_only=True):
     """The module's 16 random bytes, then the operator's."""
 
     @classmethod
-    def from_greeting(cls, greeting: Greeting, client_nonce: bytes) -> "ConnectionAddress":
+    def from_greeting(cls, greeting: Greeting, client_nonce: bytes) -> "ConnectionIdentity":
         """Return the ids that identify a connection, from the module's first message and the client's nonce."""
         return cls(
             module=greeting.module,
@@ -132,7 +132,7 @@ class FrameReceiver:
         if len(header) != FRAME_HEADER_BYTES or header[:_DIRECTION_OFFSET] != expected[:_DIRECTION_OFFSET]:
             return errors.FormatError("not a frame of this version")
         if header[_DIRECTION_OFFSET] != expected[_DIRECTION_OFFSET]:
-            return self._diagnose_direction(header[_DIRECTION_OFFSET])
+            return self._get_wrong_direction_error(header[_DIRECTION_OFFSET])
         for part, error, description in _ADDRESS_FIELD_ERRORS:
             if header[part] != expected[part]:
                 return error(f"the frame was made for {description}")
@@ -141,7 +141,7 @@ class FrameReceiver:
         return errors.ReorderedFrame("the frame's sequence number is not the next one")
 
     @staticmethod
-    def _diagnose_direction(direction: int) -> Exception:
+    def _get_wrong_direction_error(direction: int) -> Exception:
         if direction in _KEY_LABELS:
             return errors.ReflectedFrame("the frame was made for the other direction")
         return errors.FormatError("the frame has an invalid direction")
@@ -154,18 +154,18 @@ class FrameEndpoint(msgspec.Struct, frozen=True):
     receiver: FrameReceiver
 
 
-def create_operator_endpoint(session_key: Buffer, route: ConnectionAddress) -> FrameEndpoint:
+def create_operator_endpoint(session_key: Buffer, route: ConnectionIdentity) -> FrameEndpoint:
     """Create the client side of an encrypted connection, which sends requests to a module."""
     return _create_endpoint(session_key, route, Direction.REQUEST, Direction.RESPONSE)
 
 
-def create_module_endpoint(session_key: Buffer, route: ConnectionAddress) -> FrameEndpoint:
+def create_module_endpoint(session_key: Buffer, route: ConnectionIdentity) -> FrameEndpoint:
     """Create the module's side of an encrypted connection, which sends responses."""
     return _create_endpoint(session_key, route, Direction.RESPONSE, Direction.REQUEST)
 
 
 def _create_endpoint(
-    session_key: Buffer, route: ConnectionAddress, outward: Direction, inward: Direction
+    session_key: Buffer, route: ConnectionIdentity, outward: Direction, inward: Direction
 ) -> FrameEndpoint:
     return FrameEndpoint(
         FrameSender(route.derive_cipher(session_key, outward), route.build_header(outward)),

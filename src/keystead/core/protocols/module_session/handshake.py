@@ -84,7 +84,7 @@ class Session:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class SessionOffer:
+class PendingHandshake:
     """The operator's state while it waits for the accept message.
 
     It holds the private key that decrypts the session key.
@@ -151,7 +151,7 @@ def create_hello(
     ephemeral: RecipientKey,
     nonce: bytes,
     now: int,
-) -> SessionOffer:
+) -> PendingHandshake:
     """Create the hello message that replies to a module's greeting, and the state to finish the handshake.
 
     Generate ``ephemeral`` and the 16-byte ``nonce`` for each call. Raises NoDomain if the module has no domain, and
@@ -174,7 +174,7 @@ def create_hello(
         )
     )
     hello = payload + key.sign_ed25519(Label.SESSION_HELLO, payload)
-    return SessionOffer(hello=hello, operator=operator, module=greeting.module, ephemeral=ephemeral)
+    return PendingHandshake(hello=hello, operator=operator, module=greeting.module, ephemeral=ephemeral)
 
 
 def verify_hello(hello: bytes, greeting: Greeting, operators: Mapping[OperatorId, bytes], now: int) -> VerifiedHello:

@@ -17,7 +17,7 @@ from keystead.core.domain.state import RootSecretStorageKind
 from keystead.core.keys.record import KeyRecord, KeyTransaction
 from keystead.core.ports import Buffer
 from keystead.core.protocols.key_store_requests import KeyBinding
-from keystead.errors import REFUSALS_BY_NUMBER, FormatError, Refusal
+from keystead.errors import REFUSAL_CLASSES_BY_WIRE_CODE, FormatError, Refusal
 from keystead.identifiers import Region
 
 CONTROL_MESSAGE_TYPE: Final = 1
@@ -310,13 +310,13 @@ class GenesisSignatureResponse(msgspec.Struct, frozen=True, array_like=True, tag
     signature: bytes
 
 
-class TokenResponse(msgspec.Struct, frozen=True, array_like=True, tag=4):
+class DomainTokenResponse(msgspec.Struct, frozen=True, array_like=True, tag=4):
     """The requested domain token."""
 
     token: bytes
 
 
-class PromiseResponse(msgspec.Struct, frozen=True, array_like=True, tag=5):
+class InstallPromiseResponse(msgspec.Struct, frozen=True, array_like=True, tag=5):
     """The module's signed promise to install the token, which it has stored durably."""
 
     promise: bytes
@@ -351,28 +351,28 @@ class ErrorResponse(msgspec.Struct, frozen=True, array_like=True, tag=9):
 
     def to_exception(self) -> Refusal:
         """Return the error that the module reported, as an exception."""
-        return REFUSALS_BY_NUMBER.get(self.number, Refusal)(self.detail)
+        return REFUSAL_CLASSES_BY_WIRE_CODE.get(self.number, Refusal)(self.detail)
 
 
-class OfferResponse(msgspec.Struct, frozen=True, array_like=True, tag=10):
+class ProposedSealingKeyResponse(msgspec.Struct, frozen=True, array_like=True, tag=10):
     """The module's signed offer of a new sealing key, whose private key it has stored durably."""
 
     offer: bytes
 
 
-class ReleaseResponse(msgspec.Struct, frozen=True, array_like=True, tag=11):
+class AbandonConfirmationResponse(msgspec.Struct, frozen=True, array_like=True, tag=11):
     """The module's signed statement that it will not install the token, which it has stored durably."""
 
     release: bytes
 
 
-class DestructionResponse(msgspec.Struct, frozen=True, array_like=True, tag=12):
+class SealingKeyDestructionResponse(msgspec.Struct, frozen=True, array_like=True, tag=12):
     """The module's signed statement that its previous sealing keys are destroyed."""
 
     attestation: bytes
 
 
-class ReceiptResponse(msgspec.Struct, frozen=True, array_like=True, tag=13):
+class ShreddingReceiptResponse(msgspec.Struct, frozen=True, array_like=True, tag=13):
     """The body of the receipt for a shredded key, as this module computed it, and the module's signature."""
 
     body: bytes
@@ -419,13 +419,13 @@ class DiskSpace(msgspec.Struct, frozen=True, array_like=True, tag=18):
     """Size of the disk."""
 
 
-class ExportedRandomKey(msgspec.Struct, frozen=True, array_like=True, tag=20):
+class ExportedTokenKeyResponse(msgspec.Struct, frozen=True, array_like=True, tag=20):
     """The random key that encrypts the installed token's domain keys, encrypted to the member that asked for it."""
 
     sealed: bytes
 
 
-class ForwardedChanges(msgspec.Struct, frozen=True, array_like=True, tag=22):
+class ForwardedKeyChangesResponse(msgspec.Struct, frozen=True, array_like=True, tag=22):
     """Changes to write, oldest first, and the number of the last one."""
 
     changes: tuple[KeyTransaction, ...]
@@ -459,7 +459,7 @@ class ApplyReplicationResponse(msgspec.Struct, frozen=True, array_like=True, tag
     reply: bytes
 
 
-class BoundKeysReport(msgspec.Struct, frozen=True, array_like=True, tag=40):
+class KeyStoreKeyStatesResponse(msgspec.Struct, frozen=True, array_like=True, tag=40):
     """The module's signed report of each key's status, for the key store service."""
 
     request: bytes
@@ -526,24 +526,24 @@ Response: TypeAlias = (
     Greeting
     | PublicIdentity
     | GenesisSignatureResponse
-    | TokenResponse
-    | PromiseResponse
+    | DomainTokenResponse
+    | InstallPromiseResponse
     | InstallationResponse
-    | ReleaseResponse
-    | OfferResponse
-    | DestructionResponse
-    | ReceiptResponse
+    | AbandonConfirmationResponse
+    | ProposedSealingKeyResponse
+    | SealingKeyDestructionResponse
+    | ShreddingReceiptResponse
     | ExpiryStatementsResponse
     | ScheduledDeletionResponse
     | ScheduledRotationResponse
     | TamperAlarmResponse
     | DiskSpace
-    | ExportedRandomKey
-    | ForwardedChanges
+    | ExportedTokenKeyResponse
+    | ForwardedKeyChangesResponse
     | PendingReplicationResponse
     | WriteReplicationResponse
     | ApplyReplicationResponse
-    | BoundKeysReport
+    | KeyStoreKeyStatesResponse
     | FindDamageResponse
     | DiscardDamageResponse
     | FormatLevelResponse
@@ -585,7 +585,7 @@ def build_error_response(error: Refusal) -> ErrorResponse:
     return ErrorResponse(error.number, str(error))
 
 
-def encode_changes_for_signing(incarnation: bytes, after: int, response: ForwardedChanges) -> bytes:
+def encode_changes_for_signing(incarnation: bytes, after: int, response: ForwardedKeyChangesResponse) -> bytes:
     """Return the bytes that a module signs when it sends its queued key changes to the coordinator."""
     return msgspec.msgpack.encode((incarnation, after, response.last, response.changes))
 

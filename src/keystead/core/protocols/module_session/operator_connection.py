@@ -8,7 +8,7 @@ from typing import Final
 import msgspec
 
 from keystead.core.ports import Buffer
-from keystead.core.protocols.module_session.frame import ConnectionAddress, FrameEndpoint, create_operator_endpoint
+from keystead.core.protocols.module_session.frame import ConnectionIdentity, FrameEndpoint, create_operator_endpoint
 from keystead.core.protocols.module_session.handshake import Session
 from keystead.core.protocols.module_session.messages import (
     FRAME_MESSAGE_TYPE,
@@ -26,7 +26,7 @@ from keystead.core.protocols.module_session.messages import (
 from keystead.errors import FormatError, NotAttached
 
 
-class OperatorState(Enum):
+class OperatorConnectionState(Enum):
     """State of a connection at the operator."""
 
     CONNECTING = "connecting"
@@ -36,7 +36,7 @@ class OperatorState(Enum):
     CLOSED = "closed"
 
 
-class OperatorEvent(Enum):
+class OperatorConnectionEvent(Enum):
     """An event that changes the state of a connection."""
 
     GREETING = "greeting"
@@ -47,17 +47,17 @@ class OperatorEvent(Enum):
     END = "end"
 
 
-TRANSITIONS: Final[Mapping[tuple[OperatorState, OperatorEvent], OperatorState]] = {
-    (OperatorState.CONNECTING, OperatorEvent.GREETING): OperatorState.GREETED,
-    (OperatorState.CONNECTING, OperatorEvent.END): OperatorState.CLOSED,
-    (OperatorState.GREETED, OperatorEvent.ATTACH): OperatorState.ATTACHING,
-    (OperatorState.GREETED, OperatorEvent.END): OperatorState.CLOSED,
-    (OperatorState.ATTACHING, OperatorEvent.ATTACHED): OperatorState.ATTACHED,
-    (OperatorState.ATTACHING, OperatorEvent.REFUSAL): OperatorState.GREETED,
-    (OperatorState.ATTACHING, OperatorEvent.END): OperatorState.CLOSED,
-    (OperatorState.ATTACHED, OperatorEvent.FRAME): OperatorState.ATTACHED,
-    (OperatorState.ATTACHED, OperatorEvent.END): OperatorState.CLOSED,
-    (OperatorState.CLOSED, OperatorEvent.END): OperatorState.CLOSED,
+TRANSITIONS: Final[Mapping[tuple[OperatorConnectionState, OperatorConnectionEvent], OperatorConnectionState]] = {
+    (OperatorConnectionState.CONNECTING, OperatorConnectionEvent.GREETING): OperatorConnectionState.GREETED,
+    (OperatorConnectionState.CONNECTING, OperatorConnectionEvent.END): OperatorConnectionState.CLOSED,
+    (OperatorConnectionState.GREETED, OperatorConnectionEvent.ATTACH): OperatorConnectionState.ATTACHING,
+    (OperatorConnectionState.GREETED, OperatorConnectionEvent.END): OperatorConnectionState.CLOSED,
+    (OperatorConnectionState.ATTACHING, OperatorConnectionEvent.ATTACHED): OperatorConnectionState.ATTACHED,
+    (OperatorConnectionState.ATTACHING, OperatorConnectionEvent.REFUSAL): OperatorConnectionState.GREETED,
+    (OperatorConnectionState.ATTACHING, OperatorConnectionEvent.END): OperatorConnectionState.CLOSED,
+    (OperatorConnectionState.ATTACHED, OperatorConnectionEvent.FRAME): OperatorConnectionState.ATTACHED,
+    (OperatorConnectionState.ATTACHED, OperatorConnectionEvent.END): OperatorConnectionState.CLOSED,
+    (OperatorConnectionState.CLOSED, OperatorConnectionEvent.END): OperatorConnectionState.CLOSED,
 }
 """Any other transition violates the protocol: close the connection and open a new one."""
 
@@ -101,7 +101,7 @@ class OperatorSideConnection:
     """
 
     def __init__(self) -> None:
-        self.state = OperatorState.CONNECTING
+        self.state = OperatorConnectionState.CONNECTING
         self.greeting: Greeting | None = None
         self._pending_calls: deque[tuple[int, Request]] = deque()
         self._last_call = UNSOLICITED_CALL_NUMBER
@@ -120,51 +120,53 @@ class OperatorSideConnection:
         """
         if self.greeting is None:
             raise FormatError("the module has not sent its greeting")
-        self._transition(OperatorEvent.ATTACH)
+        self._transition(OperatorConnectionEvent.ATTACH)
         self._frames = create_operator_endpoint(
-            session.key.view, ConnectionAddress.from_greeting(self.greeting, client_nonce)
+            session.key.view, ConnectionIdentity.from_greeting(self.greeting, client_nonce)
         )
         return self.encode_call(Attach(session.operator, session.operator_key_token, client_nonce))
 
     def seal(self, content: Buffer) -> bytes:
         """Encrypt the content as a request frame; raises NotAttached, SessionExpired."""
-        if self._frames is None or self.state is not OperatorState.ATTACHED:
+        if self._frames is None or self.state is not OperatorConnectionState.ATTACHED:
             raise NotAttached("no session is attached to this connection")
         return self._frames.sender.seal(content)
 
     def receive(self, message: Buffer) -> ConnectionEvent:
         """Return the event for a message. A protocol violation raises a Refusal; the caller must then disconnect."""
         if get_message_kind(message) == FRAME_MESSAGE_TYPE:
-            if self._frames is None or self.state is not OperatorState.ATTACHED:
+            if self._frames is None or self.state is not OperatorConnectionState.ATTACHED:
                 raise NotAttached("a frame came before a session was attached")
             return FrameResponseEvent(self._frames.receiver.open(message))
         reply = decode_reply(message)
         if reply.number == UNSOLICITED_CALL_NUMBER:
-            return self._handle_unsolicited(reply.response)
+            return self._handle_unsolicited_reply(reply.response)
         if not self._pending_calls or reply.number != self._pending_calls[0][0]:
             raise FormatError("the module's reply is out of order, or matches no pending call")
         _, request = self._pending_calls.popleft()
         if isinstance(request, Attach):
             self._transition(
-                OperatorEvent.ATTACHED if isinstance(reply.response, AttachResponse) else OperatorEvent.REFUSAL
+                OperatorConnectionEvent.ATTACHED
+                if isinstance(reply.response, AttachResponse)
+                else OperatorConnectionEvent.REFUSAL
             )
         return ReplyEvent(reply.response)
 
     def close(self) -> None:
         """Close the connection and discard its keys."""
-        self._transition(OperatorEvent.END)
+        self._transition(OperatorConnectionEvent.END)
         self._frames = None
 
-    def _handle_unsolicited(self, response: Response) -> ConnectionEvent:
+    def _handle_unsolicited_reply(self, response: Response) -> ConnectionEvent:
         if isinstance(response, ErrorResponse):
             return FrameRejectionEvent(response)
         if not isinstance(response, Greeting):
             raise FormatError("the module sent a reply although no call was pending")
-        self._transition(OperatorEvent.GREETING)
+        self._transition(OperatorConnectionEvent.GREETING)
         self.greeting = response
         return GreetingEvent(response)
 
-    def _transition(self, event: OperatorEvent) -> None:
+    def _transition(self, event: OperatorConnectionEvent) -> None:
         after = TRANSITIONS.get((self.state, event))
         if after is None:
             raise FormatError(f"unexpected {event.value} while the connection is {self.state.value}")

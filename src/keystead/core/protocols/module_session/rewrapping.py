@@ -13,7 +13,7 @@ from keystead.core.encoding import Bytes16, StrictCodec
 from keystead.core.keys.record import KeyChange
 from keystead.core.ports import Buffer
 from keystead.core.protocols.module_session.work import strip_content_type_byte
-from keystead.errors import REFUSALS_BY_NUMBER, FormatError, Refusal
+from keystead.errors import REFUSAL_CLASSES_BY_WIRE_CODE, FormatError, Refusal
 
 REWRAP_FRAME_TYPE: Final = 2
 """The first byte of the content of a RewrapRequest or RewrapResponse."""
@@ -49,7 +49,7 @@ class RewrappedKey(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
     def to_exception(self) -> Refusal:
         """Return the module's reason for not rewrapping this key, as an exception."""
-        return REFUSALS_BY_NUMBER.get(self.refusal_number, Refusal)("the module did not rewrap this record")
+        return REFUSAL_CLASSES_BY_WIRE_CODE.get(self.refusal_number, Refusal)("the module did not rewrap this record")
 
 
 class RewrapResponse(msgspec.Struct, frozen=True, array_like=True, gc=False):

@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 else:
     Body = bytes  # decoding returns bytes; encoding accepts any buffer, so that a module can wipe the response
 
-WORK_FRAME_TYPE: Final = 1
+KMS_REQUEST_FRAME_TYPE: Final = 1
 """The first byte of the content of a RequestFrame or ResponseFrame."""
 MAX_ITEMS_PER_FRAME: Final = 64
 MAX_KEY_STORE_REQUESTS: Final = 4
@@ -37,7 +37,7 @@ NOT_READY_CODE: Final = "NotReady"
 """The module is not ready for the request: resubmit it shortly. Not an AWS error code."""
 RETRYABLE_ERROR_CODES: Final = frozenset((OUTDATED_RECORDS_CODE, NOT_READY_CODE))
 _encoder: Final = msgspec.msgpack.Encoder()
-_WORK_PREFIX: Final = bytes((WORK_FRAME_TYPE,))
+_KMS_REQUEST_FRAME_PREFIX: Final = bytes((KMS_REQUEST_FRAME_TYPE,))
 _FINISHED_ITEM_COUNT_BYTES: Final = 4
 """Size of the encoded number of a batch's finished items."""
 _BODY_OFFSET: Final = 37
@@ -184,14 +184,14 @@ def read_batch_progress(key_store_responses: KeyStoreResponses, items: int) -> i
     return done
 
 
-def encode_work(work: RequestFrame) -> bytes:
+def encode_request_frame(work: RequestFrame) -> bytes:
     """Encode a group of KMS requests as the content of a frame."""
-    return _WORK_PREFIX + _REQUEST_CODEC.encode(work)
+    return _KMS_REQUEST_FRAME_PREFIX + _REQUEST_CODEC.encode(work)
 
 
-def decode_work(content: Buffer) -> RequestFrame:
+def decode_request_frame(content: Buffer) -> RequestFrame:
     """Decode the KMS requests in a frame; raises FormatError if it is malformed or refers to data that it lacks."""
-    work = _REQUEST_CODEC.decode(strip_content_type_byte(WORK_FRAME_TYPE, content))
+    work = _REQUEST_CODEC.decode(strip_content_type_byte(KMS_REQUEST_FRAME_TYPE, content))
     vouchers, records = range(len(work.vouchers)), range(len(work.records))
     for item in work.items:
         # The front end (T3) chooses these indexes. Reject negative ones too, which Python would accept.
@@ -202,16 +202,16 @@ def decode_work(content: Buffer) -> RequestFrame:
     return work
 
 
-def encode_outcomes(outcomes: ResponseFrame) -> bytearray:
+def encode_response_frame(outcomes: ResponseFrame) -> bytearray:
     """Return the content of a response frame, in a buffer that the module wipes after encrypting it.
 
     Bodies in a ``bytearray`` are secret. The encoder leaves copies behind when it grows its buffer, so it is given
     zeros instead of these bodies. The zeros are overwritten afterwards.
     """
     if not any(type(outcome.body) is bytearray for outcome in outcomes.outcomes):
-        return bytearray(_WORK_PREFIX + _RESPONSE_CODEC.encode(outcomes))
+        return bytearray(_KMS_REQUEST_FRAME_PREFIX + _RESPONSE_CODEC.encode(outcomes))
     parts = [_encoder.encode(_zero_secret_body(outcome)) for outcome in outcomes.outcomes]
-    content = bytearray(_WORK_PREFIX + _encoder.encode([list(map(msgspec.Raw, parts))]))
+    content = bytearray(_KMS_REQUEST_FRAME_PREFIX + _encoder.encode([list(map(msgspec.Raw, parts))]))
     end = len(content) - sum(map(len, parts))
     for outcome, part in zip(outcomes.outcomes, parts, strict=True):
         body, offset = outcome.body, end + _BODY_OFFSET + len(outcome.code)
@@ -226,9 +226,9 @@ def _zero_secret_body(outcome: WorkItemResult) -> WorkItemResult:
     return replace(outcome, body=bytes(len(outcome.body))) if type(outcome.body) is bytearray else outcome
 
 
-def decode_outcomes(content: Buffer) -> ResponseFrame:
+def decode_response_frame(content: Buffer) -> ResponseFrame:
     """Decode the results of the KMS requests in a response frame; raises FormatError."""
-    return _RESPONSE_CODEC.decode(strip_content_type_byte(WORK_FRAME_TYPE, content))
+    return _RESPONSE_CODEC.decode(strip_content_type_byte(KMS_REQUEST_FRAME_TYPE, content))
 
 
 def _intern_record(record: KeyRecord, records: list[KeyRecord], indexes: dict[tuple[object, ...], int]) -> int:

@@ -22,7 +22,7 @@ from keystead.errors import ServiceError
 from keystead.primitives.digest import Mac, sha256
 
 HeaderValues: TypeAlias = tuple[bytes, ...]
-EXTRACTED_HEADERS: Final = (
+HEADERS_READ_BY_VERIFIER: Final = (
     "authorization",
     "x-amz-date",
     "date",
@@ -31,7 +31,7 @@ EXTRACTED_HEADERS: Final = (
     "user-agent",
 )
 """The headers that ``verification.parse_signed_request`` reads, in the order in which it unpacks them."""
-_UNREPEATABLE_HEADERS: Final = frozenset({*EXTRACTED_HEADERS, "host", "content-type", "x-amz-region-set"}) - {
+_UNREPEATABLE_HEADERS: Final = frozenset({*HEADERS_READ_BY_VERIFIER, "host", "content-type", "x-amz-region-set"}) - {
     "user-agent"
 }
 _MAX_CACHE_ENTRIES: Final = 256
@@ -123,7 +123,7 @@ def parse_header_layout(names: bytes) -> HeaderLayout:
         if name in indexes and name in _UNREPEATABLE_HEADERS:
             raise ServiceError("IncompleteSignatureException", f"Header '{name}' must not be repeated.")
         indexes.setdefault(name, len(indexes))
-    return HeaderLayout(received, indexes, itemgetter(*[indexes.get(name, -1) for name in EXTRACTED_HEADERS]))
+    return HeaderLayout(received, indexes, itemgetter(*[indexes.get(name, -1) for name in HEADERS_READ_BY_VERIFIER]))
 
 
 class RequestTemplate(msgspec.Struct, frozen=True, gc=False):

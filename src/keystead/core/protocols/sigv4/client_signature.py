@@ -14,7 +14,7 @@ from keystead.core.protocols.aws_json.model import get_operation_name
 from keystead.core.protocols.sigv4.authorization import ASYMMETRIC_ALGORITHM, Authorization, parse_signed_headers
 from keystead.core.protocols.sigv4.canonical import HeaderValues, build_request_template
 from keystead.core.protocols.sigv4.verification import (
-    KMS,
+    KMS_SIGNING_NAME,
     MAX_REQUEST_TIME_SKEW_MS,
     REGION_SET_HEADER,
     UnverifiedRequest,
@@ -87,7 +87,7 @@ def verify_client_signature(signature: ClientSignature, body_digest: bytes, now:
         access_key_id="",  # not signed: the public key identifies the signer
         date=date,
         region=region,
-        service=KMS,
+        service=KMS_SIGNING_NAME,
         signed_headers=tuple(headers),
         algorithm=ASYMMETRIC_ALGORITHM,
     )

@@ -29,16 +29,20 @@ from keystead.errors import ServiceError, SignatureError
 from keystead.primitives import client_keys
 from keystead.primitives.digest import Mac
 
-KMS: Final = "kms"
-STS: Final = "sts"
-IAM: Final = "iam"
+KMS_SIGNING_NAME: Final = "kms"
+STS_SIGNING_NAME: Final = "sts"
+IAM_SIGNING_NAME: Final = "iam"
 MAX_CACHED_TEMPLATES: Final = 4_096
 _MAX_CACHE_KEY_BYTES: Final = 1_024
 """Longer headers are parsed on every request, so that they cannot fill the memory."""
 _SIGNATURE_FIELD: Final = b"Signature="
 _TARGET_HEADER: Final = "x-amz-target"
 _REQUIRED_SIGNED_HEADERS: Final = MappingProxyType(
-    {KMS: ("host", _TARGET_HEADER), STS: ("host", "x-amz-date"), IAM: ("host", "x-amz-date")}
+    {
+        KMS_SIGNING_NAME: ("host", _TARGET_HEADER),
+        STS_SIGNING_NAME: ("host", "x-amz-date"),
+        IAM_SIGNING_NAME: ("host", "x-amz-date"),
+    }
 )
 """By service."""
 REGION_SET_HEADER: Final = "x-amz-region-set"
@@ -54,7 +58,7 @@ _MAX_CACHED_TIMESTAMPS: Final = 64
 class RequestTemplateCache:
     """Caches what the requests of a client have in common. Owned by one thread."""
 
-    def __init__(self, regions: frozenset[str], service: str = STS) -> None:
+    def __init__(self, regions: frozenset[str], service: str = STS_SIGNING_NAME) -> None:
         """Accept signatures for these regions; ``service`` is that of requests without ``X-Amz-Target``."""
         self._regions = regions
         self._service = service
@@ -96,7 +100,7 @@ class RequestTemplateCache:
                     "A request that is signed with Signature Version 4A must not have a query string."
                 )
         # The request itself determines its service, so that no signature for one service is valid for the other.
-        service = KMS if _TARGET_HEADER in indexes else self._service
+        service = KMS_SIGNING_NAME if _TARGET_HEADER in indexes else self._service
         _check_scope(authorization, service, self._regions)
         _check_signed_headers(authorization.signed_headers, indexes, _REQUIRED_SIGNED_HEADERS[service])
         return build_request_template(authorization, b"/", request.query, indexes), signature

@@ -15,7 +15,7 @@ from keystead.persistence import domain_directory, shared_store
 from keystead.persistence.database import Database
 from keystead.persistence.sealed_file import format_sealed_file_name
 
-SERVICE_BY_SEALED_STORE: Final[Mapping[str, str]] = {
+SERVICE_BY_ENCRYPTED_STORE: Final[Mapping[str, str]] = {
     shared_store.IDENTITY_STORE_NAME: "authentication",
     shared_store.KEY_STORE_REGISTRY_NAME: "keystores",
 }
@@ -46,26 +46,26 @@ class HostFiles:
         self._domain.refresh()
         return self._domain.state
 
-    def read_version(self, version: int) -> dict[str, bytes]:
+    def read_domain_version_files(self, version: int) -> dict[str, bytes]:
         """Return the domain token of an installed version and the members' promises to install it, by file name."""
-        names = [domain_directory.format_token_name(version)]
+        names = [domain_directory.format_token_file_name(version)]
         # A partly written file has a temporary suffix. The pattern skips it by requiring a hex digit at the end.
         names += [path.name for path in self._documents.glob(f"promise-{version:08d}-*[0-9a-f]")]
         return {name: content for name in names if (content := self._document_disk.read(name)) is not None}
 
-    def read_installing(self) -> bytes | None:
+    def read_installing_token(self) -> bytes | None:
         """Return the domain token whose installation began last, or None."""
         return self._document_disk.read(domain_directory.INSTALLING_TOKEN_FILE)
 
     async def read_sealed_stores(self) -> dict[str, bytes]:
         """Return this host's encrypted identity store and key store registry; also raises RepositoryUnavailable."""
-        names = [name for name, service in SERVICE_BY_SEALED_STORE.items() if (self._data / service).is_dir()]
+        names = [name for name, service in SERVICE_BY_ENCRYPTED_STORE.items() if (self._data / service).is_dir()]
         return {name: sealed for name in names if (sealed := await self._read_sealed_store(name)) is not None}
 
     async def _read_sealed_store(self, name: str) -> bytes | None:
         if not isinstance(self._store_source, Path):
             return await shared_store.fetch_sealed_store(self._store_source, name)
-        directory = self._store_source / SERVICE_BY_SEALED_STORE[name]
+        directory = self._store_source / SERVICE_BY_ENCRYPTED_STORE[name]
         sealed = self._open_disk(directory).read(format_sealed_file_name(name))
         # The key store registry is created with the first key store, but the identity store always exists.
         if sealed is None and (name == shared_store.IDENTITY_STORE_NAME or not directory.is_dir()):

@@ -46,8 +46,8 @@ class ContinuousBackup:
         complete_at = self._complete_at_start if shipper is None else shipper.complete_at
         yield metrics.CONTINUOUS_BACKUP_LAG.sample(max(self._clock.now() - complete_at, 0) / 1000)
         yield metrics.CONTINUOUS_BACKUP_FAILING.sample(self._is_failing)
-        yield metrics.CONTINUOUS_BACKUP_NEEDS_FULL.sample(shipper is not None and shipper.needs_full_backup)
-        yield metrics.CONTINUOUS_BACKUP_HOST_ROLLED_BACK.sample(shipper is not None and shipper.was_rolled_back)
+        yield metrics.FULL_BACKUP_NEEDED_METRIC.sample(shipper is not None and shipper.needs_full_backup)
+        yield metrics.HOST_OLDER_THAN_BACKUP_METRIC.sample(shipper is not None and shipper.was_rolled_back)
 
     async def run(self) -> None:
         """Run the continuous backup according to its current settings, until cancelled."""

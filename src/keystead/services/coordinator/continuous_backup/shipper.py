@@ -12,8 +12,8 @@ import msgspec
 from msgspec.structs import replace
 
 from keystead.core.backup_segments import (
-    EMPTY_SEGMENT_LINK,
     JOURNAL_START_CHECKPOINT,
+    NO_SEGMENT_REFERENCE,
     Segment,
     SegmentChain,
     derive_stream_id,
@@ -23,8 +23,8 @@ from keystead.core.ports import Clock, Disk, Randomness
 from keystead.errors import ChangesStopped, FormatError, KeysteadError
 from keystead.persistence.database import Database
 from keystead.persistence.domain_directory import INSTALLING_TOKEN_FILE
-from keystead.persistence.journal import SqlJournal, contains
-from keystead.persistence.lost_changes import JournalRelation, compare_with_journal_copy, summarize_losses
+from keystead.persistence.journal import SqlJournal, contains_checkpoint
+from keystead.persistence.lost_changes import JournalComparisonOutcome, compare_with_journal_copy, summarize_losses
 from keystead.persistence.sealed_file import parse_header
 from keystead.primitives.sealing import NONCE_BYTES
 from keystead.services.coordinator.continuous_backup import state_files
@@ -67,7 +67,7 @@ class JournalShipper:
         self._report = context.report
         self._journal = SqlJournal(context.database)
         stream_id = derive_stream_id(settings.stream_key)
-        self._progress = BackupProgress(stream_id, EMPTY_SEGMENT_LINK, settings.written, settings.written)
+        self._progress = BackupProgress(stream_id, NO_SEGMENT_REFERENCE, settings.written, settings.written)
         stored = self._read_state_file(state_files.PROGRESS_FILE, BackupProgress)
         if stored is not None and stored.stream_id == stream_id:
             self._progress = replace(stored, settings_written=settings.written)
@@ -105,7 +105,7 @@ class JournalShipper:
             if segment.entries:  # keys are saved even while the files cannot be read
                 await self._write(replace(segment, is_complete=False))
             raise
-        if self._is_due(segment):
+        if self._is_segment_due(segment):
             await self._write(segment)
         if segment.is_complete:
             self.complete_at = segment.time
@@ -133,12 +133,12 @@ class JournalShipper:
         if chain is not None and position < chain.base_position:
             return False
         is_pruned = position < max(await self._journal.read_oldest_position(), 1)
-        return is_pruned or await contains(self._context.database, record.checkpoint)
+        return is_pruned or await contains_checkpoint(self._context.database, record.checkpoint)
 
     async def _synchronize(self) -> None:
         """Find the last segment in the backup target, and check whether this host's data continues from it."""
         if self._has_reported_loss:
-            await self._require_no_losses()
+            await self._require_no_lost_changes()
         own = self._progress.segment
         numbers = await run_in_thread(self._store.list_numbers, max(own.number - 1, 0))
         newest = await run_in_thread(self._store.read_newest, numbers)
@@ -153,7 +153,7 @@ class JournalShipper:
                 self._rollback_found = True
                 self._report("host_rolled_back", backup_time=newest.segment.time)
         is_continued = is_continued and not self._rollback_found
-        if not is_continued and own != EMPTY_SEGMENT_LINK:
+        if not is_continued and own != NO_SEGMENT_REFERENCE:
             reason = "the target has lost segments" if newest is None else "this host does not continue the target"
             self._report("backup_chain_ended", reason=reason)
         self._last, self._shipped_files = newest if is_continued else None, {}
@@ -167,8 +167,10 @@ class JournalShipper:
         own = self._progress
         # After a crash, the progress file is at most one segment behind the target. If it is further behind, the host's
         # files come from an old snapshot, even if later changes have raised their version counters (generations) again.
-        is_snapshot = own.segment != EMPTY_SEGMENT_LINK and segment.previous.number > own.segment.number
-        generations = own.generations if is_snapshot else _list_generations(await self._files.read_sealed_stores())
+        is_snapshot = own.segment != NO_SEGMENT_REFERENCE and segment.previous.number > own.segment.number
+        generations = (
+            own.generations if is_snapshot else _read_store_generation_numbers(await self._files.read_sealed_stores())
+        )
         has_newer_register = any(newest > generations.get(name, 0) for name, newest in segment.generations.items())
         return has_newer_register or segment.domain_version > self._files.read_state().version
 
@@ -180,20 +182,20 @@ class JournalShipper:
         checkpoint, database = newest.segment.checkpoint, self._context.database
         if checkpoint.position == 0:
             return await self._journal.read_oldest_position() <= 1
-        if await contains(database, checkpoint):
+        if await contains_checkpoint(database, checkpoint):
             return True
         if await self._context.is_member():
             evidence = _BackedUpJournal(self._store, newest)
             comparison = await compare_with_journal_copy(
                 database, evidence, f"the backup target of {self._context.host}"
             )
-            self._has_reported_loss = comparison.verdict is JournalRelation.ROLLED_BACK
+            self._has_reported_loss = comparison.verdict is JournalComparisonOutcome.ROLLED_BACK
         # Do not start a new chain while a loss is unresolved. It would hide this chain, which may be the only evidence
         # of the loss if the host is rolled back again.
-        await self._require_no_losses()
+        await self._require_no_lost_changes()
         return False
 
-    async def _require_no_losses(self) -> None:
+    async def _require_no_lost_changes(self) -> None:
         if await summarize_losses(self._context.database) is not None:
             raise ChangesStopped("the database has lost changes, so the backup is paused until the loss is resolved")
         self._has_reported_loss = False
@@ -214,7 +216,7 @@ class JournalShipper:
             chain=SegmentChain(self._next_number, now, after.position, self._rollback_found)
             if last is None
             else last.chain,
-            previous=EMPTY_SEGMENT_LINK if self._last is None else self._last.link,
+            previous=NO_SEGMENT_REFERENCE if self._last is None else self._last.link,
             time=now,
             after=after,
             entries=entries,
@@ -232,13 +234,13 @@ class JournalShipper:
         encrypted under.
         """
         version, documents, is_complete = self._read_documents(segment.domain_version)
-        registers = self._select_changed(await self._files.read_sealed_stores()) if is_complete else {}
+        registers = self._select_changed_files(await self._files.read_sealed_stores()) if is_complete else {}
         return replace(
             segment,
             time=self._context.clock.now(),
             is_complete=is_complete,
             domain_version=version,
-            generations=segment.generations | _list_generations(registers),
+            generations=segment.generations | _read_store_generation_numbers(registers),
             documents=documents,
             registers=registers,
         )
@@ -270,18 +272,18 @@ class JournalShipper:
         """Read a batch of domain documents; return its last domain version, the batch, and whether it is the last."""
         # Read the token that is being installed first. The next token replaces it only after it has been published as
         # installed, so one of the two reads always finds it.
-        installing = self._files.read_installing()
+        installing = self._files.read_installing_token()
         newest = self._files.read_state().version
-        documents = {} if installing is None else self._select_changed({INSTALLING_TOKEN_FILE: installing})
+        documents = {} if installing is None else self._select_changed_files({INSTALLING_TOKEN_FILE: installing})
         while version < newest and sum(map(len, documents.values())) < TARGET_SEGMENT_BYTES:
             version += 1
-            documents |= self._files.read_version(version)
+            documents |= self._files.read_domain_version_files(version)
         return version, documents, version >= newest
 
-    def _select_changed(self, files: Mapping[str, bytes]) -> dict[str, bytes]:
+    def _select_changed_files(self, files: Mapping[str, bytes]) -> dict[str, bytes]:
         return {name: content for name, content in files.items() if self._shipped_files.get(name) != content}
 
-    def _is_due(self, segment: Segment) -> bool:
+    def _is_segment_due(self, segment: Segment) -> bool:
         if self._last is None or not self._last.segment.is_complete:
             return True
         has_changes = bool(segment.entries or segment.documents or segment.registers)
@@ -324,13 +326,13 @@ class _BackedUpJournal:
             for entry in reversed(segment.entries):
                 yield entry
             link = segment.previous
-            stored = None if link == EMPTY_SEGMENT_LINK else await run_in_thread(self._store.read, link.number)
+            stored = None if link == NO_SEGMENT_REFERENCE else await run_in_thread(self._store.read, link.number)
             if stored is None or stored.link != link:
                 return
             segment = stored.segment
 
 
-def _list_generations(stores: Mapping[str, bytes]) -> dict[str, int]:
+def _read_store_generation_numbers(stores: Mapping[str, bytes]) -> dict[str, int]:
     return {name: parse_header(sealed).generation for name, sealed in stores.items()}
 
 

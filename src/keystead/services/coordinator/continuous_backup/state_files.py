@@ -87,10 +87,10 @@ class FullBackupRecord(msgspec.Struct, frozen=True):
     def has_current_keys(self, state: DomainState, registers: Mapping[str, bytes]) -> bool:
         """Whether the full backup still works with this domain state, identity store and key store registry."""
         has_register_keys = list_store_key_ids(registers).items() <= self.register_keys.items()
-        return has_register_keys and self.domain_parts <= list_domain_ids(state)
+        return has_register_keys and self.domain_parts <= list_key_module_and_operator_ids(state)
 
 
-def list_domain_ids(state: DomainState) -> frozenset[str]:
+def list_key_module_and_operator_ids(state: DomainState) -> frozenset[str]:
     """Return the ids of the domain keys, modules and operators: a full backup is outdated once one is removed."""
     domain_keys = {key.id.hex() for key in state.domain_keys}
     modules = {member.id.hex() for member in state.members}

@@ -5,8 +5,8 @@ from typing import Final
 from keystead.core.domain import change_request, quorum
 from keystead.core.domain.change_request import REQUEST_KINDS, ApprovedRequest, ChangeRequest, DomainChange
 from keystead.core.ports import Clock, Randomness
-from keystead.core.protocols.coordination import sign_submission
-from keystead.core.protocols.module_session.messages import Propose, TokenResponse, expect_response
+from keystead.core.protocols.coordination import sign_install_token_request
+from keystead.core.protocols.module_session.messages import DomainTokenResponse, Propose, expect_response
 from keystead.errors import PeerUnavailable, Refusal
 from keystead.services.coordinator.installation.coordinator import Coordinator
 from keystead.transport.modules.frame_client import FrameClient
@@ -46,9 +46,9 @@ class MachineOperator:
         nonce = self._randomness.token(_NONCE_BYTES)
         request = change_request.CODEC.encode(ChangeRequest(state.domain, position.hash, change, expires, nonce))
         signed = change_request.sign_request(request, operator_id, self._identity.key)
-        approved = change_request.APPROVED_CODEC.encode(ApprovedRequest(request, (signed,)))
+        approved = change_request.APPROVED_REQUEST_CODEC.encode(ApprovedRequest(request, (signed,)))
         await self._coordinator.install(
-            sign_submission(await self._request_token(approved), operator_id, self._identity.key), ()
+            sign_install_token_request(await self._request_token(approved), operator_id, self._identity.key), ()
         )
 
     async def _request_token(self, approved: bytes) -> bytes:
@@ -61,5 +61,5 @@ class MachineOperator:
             except (PeerUnavailable, Refusal) as error:
                 failure = error
                 continue
-            return expect_response(TokenResponse, response).token
+            return expect_response(DomainTokenResponse, response).token
         raise failure

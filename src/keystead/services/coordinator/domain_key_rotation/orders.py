@@ -38,7 +38,9 @@ class RotationHandler:
         self._rotations = rotations
         self._frame_client = frame_client
 
-    async def execute_order(self, request: coordination.RotationCommandRequest) -> coordination.RotationStatus:
+    async def execute_rotation_command(
+        self, request: coordination.RotationCommandRequest
+    ) -> coordination.RotationStatus:
         """Execute an operator's signed rotation command, and return the new status.
 
         Raises UnknownOperator, NotPermitted, SignatureError, WrongDomain, RepositoryError, and RotationDenied if the
@@ -69,15 +71,15 @@ class RotationHandler:
             paused=rotation is not None and rotation.paused,
             limit=0 if rotation is None else rotation.limit,
             done=0 if rotation is None else rotation.rewrapped,
-            left=pace.remaining_keys if rotation is not None and rotation.is_open else 0,
+            left=pace.remaining_keys if rotation is not None and rotation.is_unfinished else 0,
             left_behind=self._rotator.remaining.left_behind,
             rate=pace.rate,
             old=() if rotation is None else rotation.old,
             new=_find_new_domain_key(rotation, listed),
-            obstacles=await self._rotator.list_drop_blockers(),
+            obstacles=await self._rotator.list_reasons_to_keep_old_keys(),
             trouble=self._describe_blocker(rotation),
             counts=tuple(
-                [coordination.DomainKeyCounts(key, usage.operations, usage.refusals) for key, usage in usages]
+                [coordination.DomainKeyUsageCounts(key, usage.operations, usage.refusals) for key, usage in usages]
             ),
         )
 
@@ -99,7 +101,7 @@ class RotationHandler:
 
     def _verify_rotation_command(self, request: coordination.RotationCommandRequest) -> coordination.RotationCommand:
         state, _ = self._ledger.newest
-        operator = state.require_govern_or_carry(OperatorId(request.operator), "the signer of the order")
+        operator = state.require_approver_or_submitter(OperatorId(request.operator), "the signer of the order")
         order = coordination.verify_rotation_command(request, operator.public)
         if order.domain != state.domain:
             raise WrongDomain("the rotation command is for another domain")
@@ -113,7 +115,7 @@ class RotationHandler:
         await self._rotator.begin(order.rotation, RotationCause.ORDER, orders=1)
 
     def _describe_blocker(self, rotation: Rotation | None) -> str:
-        if rotation is None or not rotation.is_open:
+        if rotation is None or not rotation.is_unfinished:
             return ""
         if rotation.stage is RotationStage.RESEALING and not self._frame_client.live_count:
             return "no module is available to rewrap keys"
@@ -124,10 +126,10 @@ def _apply_rotation_command(rotation: Rotation, order: coordination.RotationComm
     """Apply a command to the rotation; raises RotationDenied if it was signed for an earlier state."""
     if (order.rotation, order.orders) != (rotation.number, rotation.orders):
         raise RotationDenied("the rotation has changed since the command was signed: read the status and sign again")
-    return replace(_ORDER_HANDLERS[order.action](rotation, order), orders=rotation.orders + 1)
+    return replace(_ROTATION_COMMAND_HANDLERS[order.action](rotation, order), orders=rotation.orders + 1)
 
 
-_ORDER_HANDLERS: Final[
+_ROTATION_COMMAND_HANDLERS: Final[
     dict[coordination.RotationAction, Callable[[Rotation, coordination.RotationCommand], Rotation]]
 ] = {
     coordination.RotationAction.PAUSE: lambda rotation, _: replace(rotation, paused=True),

@@ -22,9 +22,9 @@ from keystead.identifiers import DomainKeyId, KeyId
 from keystead.transport.modules.frame_client import FrameClient
 
 _RATE_WINDOW_SECONDS: Final = 1.0
-KEYS_PER_FRAME_WHILE_BUSY: Final = 32
+KEYS_PER_BATCH_WHILE_BUSY: Final = 32
 """Keys per message to a module while customers use the modules. Delays their requests by 1 to 2 ms at most."""
-KEYS_PER_FRAME_WHILE_IDLE: Final = 128
+KEYS_PER_BATCH_WHILE_IDLE: Final = 128
 """Keys per message to a module while the modules are idle. Delays the next customer's request by a few ms, once."""
 IDLE_THRESHOLD_SECONDS: Final = 1.0
 """Modules count as idle after this long without a customer's request."""
@@ -36,7 +36,7 @@ _MAX_QUEUED_PAGES: Final = 16
 """Maximum number of pages that wait to be stored. Limits memory use and the size of transactions."""
 _WORKERS_PER_MODULE: Final = 3
 """Three workers keep a module busy: one waits for it, one has the next request ready, one decodes a response."""
-_BUSY_DELAY_TO_FRAME_TIME_RATIO: Final = 4
+_BUSY_DELAY_MULTIPLIER: Final = 4
 """Delay after a frame while customers use any module, as a multiple of the frame's duration.
 
 The delay applies to idle modules too, because they may share the host's CPUs with busy ones.
@@ -71,7 +71,7 @@ class RewrapRateLimiter:
         self._recent.append((self._clock.monotonic(), count))
         self._discard_old_counts()
 
-    async def admit(self, count: int) -> None:
+    async def acquire(self, count: int) -> None:
         """Wait until the rate limit allows this many more keys."""
         if not self.limit:
             return
@@ -87,9 +87,9 @@ class RewrapRateLimiter:
             self._recent.popleft()
 
 
-def choose_frame_size(idle_seconds: float) -> int:
+def choose_batch_size(idle_seconds: float) -> int:
     """Return how many keys to send to a module in one message, given the time since the last customer request."""
-    return KEYS_PER_FRAME_WHILE_IDLE if idle_seconds >= IDLE_THRESHOLD_SECONDS else KEYS_PER_FRAME_WHILE_BUSY
+    return KEYS_PER_BATCH_WHILE_IDLE if idle_seconds >= IDLE_THRESHOLD_SECONDS else KEYS_PER_BATCH_WHILE_BUSY
 
 
 class KeyPaginator:
@@ -254,9 +254,9 @@ class Rewrapper:
         self, pages: KeyPaginator, module_slots: asyncio.Semaphore, storage: RewrappedRecordWriter
     ) -> None:
         while page := await pages.next_page(
-            choose_frame_size(self._seconds_since(since=max(self._pass_started_at, self._last_busy_at)))
+            choose_batch_size(self._seconds_since(since=max(self._pass_started_at, self._last_busy_at)))
         ):
-            await self.pace.admit(len(page))
+            await self.pace.acquire(len(page))
             outcomes = await self._rewrap(page, module_slots)
             if len(outcomes) != len(page):
                 raise FormatError("the module returned a wrong number of records")
@@ -287,7 +287,7 @@ class Rewrapper:
             if response.customer_request_count:
                 self._last_busy_at = now
             if self._seconds_since(since=self._last_busy_at) < _BUSY_WINDOW_SECONDS:
-                delay = (now - begun) * _BUSY_DELAY_TO_FRAME_TIME_RATIO
+                delay = (now - begun) * _BUSY_DELAY_MULTIPLIER
         finally:
             asyncio.get_running_loop().call_later(delay, module_slots.release)
         return response.outcomes

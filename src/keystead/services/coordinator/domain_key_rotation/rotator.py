@@ -21,9 +21,9 @@ from keystead.core.domain_key_rotation.rotation import (
     detect_rotation_event,
     find_dropped_domain_keys,
     find_newly_retired_domain_keys,
-    list_drop_blockers,
+    list_reasons_to_keep_old_keys,
 )
-from keystead.core.keys.repository import DomainKeyFence
+from keystead.core.keys.repository import DomainKeyWriteFence
 from keystead.core.metrics import Sample
 from keystead.core.ports import Clock
 from keystead.errors import ConflictError, DropDenied, KeysteadError, QuorumNotMet, RotationDenied
@@ -42,7 +42,7 @@ class RotationRepositories(msgspec.Struct, frozen=True, kw_only=True):
 
     rotations: RotationRepository
     remaining_keys: RemainingKeysReader
-    fence: DomainKeyFence
+    fence: DomainKeyWriteFence
 
 
 class RotationPolicy(msgspec.Struct, frozen=True, kw_only=True):
@@ -95,23 +95,23 @@ class Rotator:
         self._reason = ""
         self._handlers: Mapping[RotationStage, Callable[[Rotation, DomainState], Awaitable[bool]]] = {
             RotationStage.PLANNED: self._add_domain_key,
-            RotationStage.ADDED: self._fence_old_keys,
+            RotationStage.ADDED: self._block_writes_under_old_keys,
             RotationStage.FENCED: self._start_rewrapping,
             RotationStage.RESEALING: self._rewrap,
             RotationStage.RESEALED: self._retire_old_keys,
-            RotationStage.RETIRED: self._wait_for_drop,
+            RotationStage.RETIRED: self._wait_until_old_keys_dropped,
         }
 
     def collect_samples(self) -> Iterator[Sample]:
         """Yield the metrics of the domain keys and their rotation."""
-        is_open = self.rotation is not None and self.rotation.is_open
+        is_open = self.rotation is not None and self.rotation.is_unfinished
         yield metrics.ROTATION_IN_PROGRESS_GAUGE.sample(is_open)
-        yield metrics.ROTATION_STUCK.sample(is_open and bool(self.blocker))
+        yield metrics.ROTATION_STUCK_METRIC.sample(is_open and bool(self.blocker))
         yield metrics.ROTATION_REMAINING_KEYS_GAUGE.sample(self.remaining.live if is_open else 0)
         state, _ = self._coordinator.ledger.installed
         for standing in DomainKeyStatus:
             count = sum(entry.status is standing for entry in state.domain_keys)
-            yield metrics.DOMAIN_KEYS.sample(count, standing.name.lower())
+            yield metrics.DOMAIN_KEY_COUNT_METRIC.sample(count, standing.name.lower())
 
     async def run(self) -> None:
         """Advance the rotation until cancelled. Errors are reported, and the step is retried."""
@@ -143,7 +143,7 @@ class Rotator:
             state, _ = self._coordinator.ledger.installed
             if not state.domain_keys:
                 raise RotationDenied("the domain has no domain key yet: install one")
-            if last is not None and last.is_open:
+            if last is not None and last.is_unfinished:
                 if last.stage is not RotationStage.RETIRED:
                     raise RotationDenied(f"rotation {last.number} has not ended: wait for it, or abort it")
                 await self._rotations.update(last.apply_event(RotationEvent.NEXT_ROTATION_STARTED))
@@ -161,7 +161,7 @@ class Rotator:
         """
         async with self._lock:
             before = await self._rotations.get_latest()
-            if before is None or not before.is_open:
+            if before is None or not before.is_unfinished:
                 raise RotationDenied("no domain key rotation is in progress")
             after = self.rotation = await self._rotations.update(change(before))
             self._rewrapper.pace.limit = after.limit
@@ -169,17 +169,21 @@ class Rotator:
                 self._report("rotation_advanced", number=after.number, stage=after.stage.name.lower())
         self._wake.set()
 
-    async def list_drop_blockers(self) -> tuple[str, ...]:
+    async def list_reasons_to_keep_old_keys(self) -> tuple[str, ...]:
         """Return the reasons why the old domain keys of the latest rotation cannot be dropped yet."""
         rotation = await self._rotations.get_latest()
-        return () if rotation is None or not rotation.is_open else await self._list_drop_blockers(rotation)
+        return (
+            ()
+            if rotation is None or not rotation.is_unfinished
+            else await self._list_reasons_to_keep_old_keys(rotation)
+        )
 
-    async def _list_drop_blockers(self, rotation: Rotation) -> tuple[str, ...]:
+    async def _list_reasons_to_keep_old_keys(self, rotation: Rotation) -> tuple[str, ...]:
         state, _ = self._coordinator.ledger.installed
         live = 0 if await self._rewrapper.is_complete(rotation.old) else max(1, self._rewrapper.pace.remaining_keys)
         backups = await self._rotations.list_backup_domain_keys(rotation.last_rewrap)
         behind = await self._rotations.list_lagging_replicas()
-        return list_drop_blockers(rotation, state, live, backups, self._clock.now(), behind)
+        return list_reasons_to_keep_old_keys(rotation, state, live, backups, self._clock.now(), behind)
 
     async def check_installation(self, entry: LedgerEntry) -> None:
         """Check that installing an approved domain token would not make any key records unreadable.
@@ -188,15 +192,15 @@ class Rotator:
         """
         before, after = entry.predecessor, entry.successor.state
         if gone := find_dropped_domain_keys(before, after):
-            await self._check_drop(gone)
+            await self._check_domain_keys_can_be_dropped(gone)
         if retired := find_newly_retired_domain_keys(before, after):
             await self._check_retirement(tuple(retired), before)
 
-    async def _check_drop(self, gone: frozenset[DomainKeyId]) -> None:
+    async def _check_domain_keys_can_be_dropped(self, gone: frozenset[DomainKeyId]) -> None:
         rotation = await self._rotations.get_latest()
-        if rotation is None or not rotation.is_open or not gone <= set(rotation.old):
+        if rotation is None or not rotation.is_unfinished or not gone <= set(rotation.old):
             raise DropDenied("no rotation has replaced the domain key: begin one")
-        if reasons := await self._list_drop_blockers(rotation):
+        if reasons := await self._list_reasons_to_keep_old_keys(rotation):
             raise DropDenied("; ".join(reasons))
 
     async def _check_retirement(self, retired: tuple[DomainKeyId, ...], before: DomainState) -> None:
@@ -231,7 +235,7 @@ class Rotator:
     async def _run_step(self) -> bool:
         """Do the next step; return whether to continue immediately."""
         rotation = self.rotation = await self._rotations.get_latest()
-        if rotation is None or not rotation.is_open:
+        if rotation is None or not rotation.is_unfinished:
             return await self._begin_if_due(rotation)
         self._rewrapper.pace.limit = rotation.limit
         if rotation.paused:
@@ -250,7 +254,7 @@ class Rotator:
             return False
         age = self._clock.now() - await self._rotations.get_domain_key_added_time(state.newest_key_id)
         usage = (await self._rotations.get_usage()).get(state.newest_key_id)
-        cause = self._policy.limits.get_due_cause(age, 0 if usage is None else usage.operations)
+        cause = self._policy.limits.get_reason_to_rotate(age, 0 if usage is None else usage.operations)
         if cause is None:
             return False
         await self.begin(_get_next_rotation_number(last), cause)
@@ -260,7 +264,7 @@ class Rotator:
         del rotation
         return await self._request_change(AddDomainKey(), state, "the addition of a domain key")
 
-    async def _fence_old_keys(self, rotation: Rotation, state: DomainState) -> bool:
+    async def _block_writes_under_old_keys(self, rotation: Rotation, state: DomainState) -> bool:
         del state
         for domain_key in rotation.old:
             await self._fence.block_writes(domain_key)
@@ -292,7 +296,7 @@ class Rotator:
                 )
         return False
 
-    async def _wait_for_drop(self, rotation: Rotation, state: DomainState) -> bool:
+    async def _wait_until_old_keys_dropped(self, rotation: Rotation, state: DomainState) -> bool:
         del state
         if not await self._rewrapper.is_complete(rotation.old):
             # When a shredded key's record changes, it counts as needing a rewrap again, until a module has confirmed

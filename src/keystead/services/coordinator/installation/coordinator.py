@@ -6,7 +6,7 @@ from typing import Protocol
 
 from keystead.core.domain import domain_token, installation
 from keystead.core.domain.release import AbandonmentProof, verify_abandonment_request
-from keystead.core.keys.repository import DomainKeyFence
+from keystead.core.keys.repository import DomainKeyWriteFence
 from keystead.core.ports import Clock
 from keystead.core.protocols.coordination import InstallTokenRequest
 from keystead.errors import ConflictError, InstallationDenied, PromiseMissing, Refusal
@@ -22,16 +22,16 @@ class EventLogger(Protocol):
         """Write an event with its fields."""
 
 
-class DocumentWriter(Protocol):
+class DomainDocumentPublisher(Protocol):
     """Publishes the domain documents, which every service can read. Changes are durable when a method returns."""
 
-    def begin(self, token: bytes) -> None:
+    def publish_pending_token(self, token: bytes) -> None:
         """Publish the domain token that is being installed, replacing any earlier pending token."""
 
-    def withdraw(self) -> None:
+    def remove_pending_token(self) -> None:
         """Remove the token that was being installed, because it was abandoned."""
 
-    def publish(self, version: int, token: bytes, promises: Mapping[ModuleId, bytes]) -> None:
+    def publish_installed_token(self, version: int, token: bytes, promises: Mapping[ModuleId, bytes]) -> None:
         """Publish the members' promises to install a domain token, and then the installed token itself."""
 
 
@@ -47,8 +47,8 @@ class Coordinator:
         self,
         ledger: DomainTokenChain,
         repository: installation.TokenRepository,
-        fence: DomainKeyFence,
-        documents: DocumentWriter,
+        fence: DomainKeyWriteFence,
+        documents: DomainDocumentPublisher,
         clock: Clock,
         report: EventLogger,
     ) -> None:
@@ -113,16 +113,16 @@ class Coordinator:
             await self._start_installation(outcome, submission.decided)
             return version
 
-    async def install_promised(self, token: bytes) -> None:
+    async def install_promised_token(self, token: bytes) -> None:
         """Install a domain token that a module has promised to install, but that this coordinator does not know.
 
         Does nothing while another token is being installed. The coordinator takes over because the token's submitter
         may never return, and no other token can be installed before this one is installed or abandoned. Raises the
         errors of ``verify_next_token``, and InstallationDenied if another coordinator was first.
         """
-        await asyncio.shield(self._install_promised(token))
+        await asyncio.shield(self._install_promised_token(token))
 
-    async def _install_promised(self, token: bytes) -> None:
+    async def _install_promised_token(self, token: bytes) -> None:
         async with self._lock:
             await self._catch_up()
             if self.ledger.in_flight is not None:
@@ -140,7 +140,7 @@ class Coordinator:
         self._publish(entry)
         await self._advance()
 
-    async def record_promise(self, member: ModuleId, promise: bytes) -> None:
+    async def record_install_promise(self, member: ModuleId, promise: bytes) -> None:
         """Verify and store a member's promise to install the pending domain token.
 
         Raises the errors of ``LedgerEntry.check_install_promise``.
@@ -149,8 +149,8 @@ class Coordinator:
             entry = self.ledger.in_flight
             if entry is None:
                 raise PromiseMissing("no token is being installed")
-            entry.check_promise(member, promise)
-            await self._repository.save_promise(entry.position.hash, member, promise)
+            entry.check_install_promise(member, promise)
+            await self._repository.save_install_promise(entry.position.hash, member, promise)
             entry.promises[member] = promise
             await self._advance()
 
@@ -184,10 +184,10 @@ class Coordinator:
             )
             if requested.successor != entry.position.hash:
                 raise InstallationDenied("another token is being installed, not the one that the request would abandon")
-            if entry.installed or (entry.promised_by_all and requested.lost):
+            if entry.installed or (entry.has_all_install_promises and requested.lost):
                 raise InstallationDenied("a module has or may have installed the token, so it cannot be abandoned")
             if entry.abandonment != approved:
-                await self._repository.save_abandonment(entry.position.hash, approved)
+                await self._repository.save_abandonment_request(entry.position.hash, approved)
                 entry.abandonment, entry.stage = (
                     approved,
                     installation.TRANSITIONS[entry.stage, installation.InstallationEvent.ABANDON_APPROVED],
@@ -197,7 +197,7 @@ class Coordinator:
             await self._advance()
             return entry.position.version
 
-    async def record_release(self, member: ModuleId, release: bytes) -> None:
+    async def record_abandon_confirmation(self, member: ModuleId, release: bytes) -> None:
         """Verify and store a module's confirmation that it will not install the abandoned domain token.
 
         Raises the errors of ``LedgerEntry.check_abandon_confirmation``.
@@ -206,12 +206,12 @@ class Coordinator:
             entry = self.ledger.in_flight
             if entry is None or entry.stage is not installation.InstallationStage.ABANDONING:
                 return
-            entry.check_release(member, release)
-            await self._repository.save_release(entry.position.hash, member, release)
+            entry.check_abandon_confirmation(member, release)
+            await self._repository.save_abandon_confirmation(entry.position.hash, member, release)
             entry.releases[member] = release
             await self._advance()
 
-    def record_statement(
+    def record_install_confirmation(
         self, member: ModuleId, position: installation.DomainVersionReference, statement: bytes
     ) -> None:
         """Save a module's signed statement that it installed the pending domain token.
@@ -329,10 +329,10 @@ class Coordinator:
 
     async def _finish_abandonment(self, entry: LedgerEntry) -> None:
         # No member has these keys or ever will, so the repository must reject records under them.
-        for key in entry.added_keys if entry.promised_by_all else ():
+        for key in entry.added_keys if entry.has_all_install_promises else ():
             await self._fence.block_writes(key)
         await self._repository.mark_abandoned(entry.position.hash)
-        self._documents.withdraw()
+        self._documents.remove_pending_token()
         self.ledger.mark_abandoned()
         self._report("abandonment_completed", version=entry.position.version)
 
@@ -347,9 +347,9 @@ class Coordinator:
         installed.
         """
         if entry.stage is installation.InstallationStage.INSTALLED:
-            self._documents.publish(entry.position.version, entry.successor.encoded, entry.promises)
+            self._documents.publish_installed_token(entry.position.version, entry.successor.encoded, entry.promises)
         else:
-            self._documents.begin(entry.successor.encoded)
+            self._documents.publish_pending_token(entry.successor.encoded)
 
 
 def build_recovered_submission(entry: LedgerEntry, decided: int) -> installation.TokenSubmission:
@@ -379,12 +379,12 @@ def _restore_progress(entry: LedgerEntry, stored: installation.AcceptedToken) ->
     because they will be sent to other members.
     """
     for member, promise in stored.promises.items():
-        entry.check_promise(member, promise)
+        entry.check_install_promise(member, promise)
         entry.promises[member] = promise
     entry.installed.update(stored.installed)
     entry.abandonment = stored.abandonment
     for member, release in stored.releases.items():
-        entry.check_release(member, release)
+        entry.check_abandon_confirmation(member, release)
         entry.releases[member] = release
     entry.stage = stored.stage
     entry.decided = stored.decided

@@ -94,14 +94,14 @@ class Installer:
             async with asyncio.timeout(RESPONSE_TIMEOUT_SECONDS):
                 await self._network.connect(self._address, connection)
                 greeting = await connection.greeting
-            self._process_greeting(greeting)
+            self._process_module_greeting(greeting)
             while connection.is_live:
                 await self._run_step(connection, greeting)
             raise connection.close_reason
         finally:
             connection.close()
 
-    def _process_greeting(self, greeting: messages.Greeting) -> None:
+    def _process_module_greeting(self, greeting: messages.Greeting) -> None:
         self.greeting, self.reachable = greeting, True
         if greeting.token_hash is None:
             self.position = None
@@ -115,14 +115,14 @@ class Installer:
         self._wake.clear()
         ledger = self._coordinator.ledger
         if self.position is not None:
-            if not ledger.contains_position(self.position):
+            if not ledger.contains_version(self.position):
                 await self._coordinator.resume()  # another coordinator may have installed it
-            if not ledger.contains_position(self.position):
+            if not ledger.contains_version(self.position):
                 await self._recover_installed_token(connection, self.position)
             await self._coordinator.record_installation(greeting.module, self.position)
             if ledger.lacks_promised_token(greeting):
-                await self._coordinator.install_promised(await self._fetch_promised_token(connection))
-        delivery = ledger.plan_delivery(greeting.module, self.position, greeting.promised)
+                await self._coordinator.install_promised_token(await self._fetch_promised_token(connection))
+        delivery = ledger.choose_next_message(greeting.module, self.position, greeting.promised)
         if delivery is not None:
             await self._deliver(connection, greeting, delivery)
         self.trouble, self.failing_since = "", None
@@ -145,15 +145,15 @@ class Installer:
         Raises WrongPredecessor if that token does not directly follow the newest token that the coordinator knows.
         """
         with suppress(Refusal):
-            await self._coordinator.install_promised(await self._fetch_promised_token(connection))
-        if not self._coordinator.ledger.contains_position(position):
+            await self._coordinator.install_promised_token(await self._fetch_promised_token(connection))
+        if not self._coordinator.ledger.contains_version(position):
             raise WrongPredecessor("the module has installed a token that this coordinator does not know")
 
     async def _fetch_promised_token(self, connection: ModuleConnection) -> bytes:
         """Return the last token that the module promised to install, whether or not it has installed it since."""
         async with asyncio.timeout(CALL_TIMEOUT_SECONDS):
             response = await connection.call(messages.ReadPromised())
-        return messages.expect_response(messages.TokenResponse, response).token
+        return messages.expect_response(messages.DomainTokenResponse, response).token
 
     async def _deliver(self, connection: ModuleConnection, greeting: messages.Greeting, delivery: Delivery) -> None:
         try:
@@ -163,17 +163,17 @@ class Installer:
             if isinstance(delivery, messages.ImportRandomKey) and self.position is not None:
                 self._coordinator.reject_new_member_keys(self.position, delivery.sealed)
             raise
-        if isinstance(response, messages.PromiseResponse):
-            await self._coordinator.record_promise(greeting.module, response.promise)
-        elif isinstance(response, messages.ReleaseResponse):
-            await self._coordinator.record_release(greeting.module, response.release)
+        if isinstance(response, messages.InstallPromiseResponse):
+            await self._coordinator.record_install_promise(greeting.module, response.promise)
+        elif isinstance(response, messages.AbandonConfirmationResponse):
+            await self._coordinator.record_abandon_confirmation(greeting.module, response.release)
         elif isinstance(response, messages.InstallationResponse):
             self.position = DomainVersionReference(response.version, response.token_hash)
-            self._coordinator.record_statement(greeting.module, self.position, response.statement)
+            self._coordinator.record_install_confirmation(greeting.module, self.position, response.statement)
             if isinstance(delivery, messages.ImportRandomKey):
                 await self._coordinator.record_new_member_ready(greeting.module, self.position)
         elif (
-            isinstance(response, messages.ExportedRandomKey)
+            isinstance(response, messages.ExportedTokenKeyResponse)
             and isinstance(delivery, messages.ExportRandomKey)
             and self.position is not None
         ):

@@ -9,10 +9,10 @@ from keystead.core.domain import release
 from keystead.core.domain.domain_token import list_recipients
 from keystead.core.domain.genesis import verify_genesis
 from keystead.core.domain.installation import DomainVersionReference, InstallationEvent, InstallationStage
-from keystead.core.domain.promise import get_members_that_must_promise, verify_promise
+from keystead.core.domain.promise import get_members_that_must_promise_install, verify_install_promise
 from keystead.core.domain.state import DomainState
-from keystead.core.domain.succession import VerifiedSuccessorToken, verify_successor
-from keystead.core.domain.token_difference import encode_difference
+from keystead.core.domain.succession import VerifiedNextToken, verify_next_token
+from keystead.core.domain.token_difference import encode_token_delta
 from keystead.core.protocols.module_session import messages
 from keystead.errors import NotPinned, PromiseBroken, PromiseMissing, StateMismatch
 from keystead.identifiers import DomainId, DomainKeyId, ModuleId
@@ -31,7 +31,7 @@ class LedgerEntry(msgspec.Struct, kw_only=True):
     """An accepted token, and the progress of its installation."""
 
     predecessor: DomainState
-    successor: VerifiedSuccessorToken
+    successor: VerifiedNextToken
     stage: InstallationStage = InstallationStage.ACCEPTED
     promises: dict[ModuleId, bytes] = msgspec.field(default_factory=dict)
     installed: set[ModuleId] = msgspec.field(default_factory=set)
@@ -55,9 +55,9 @@ class LedgerEntry(msgspec.Struct, kw_only=True):
         return DomainVersionReference(self.successor.state.version, self.successor.hash)
 
     @property
-    def members_that_must_promise(self) -> frozenset[ModuleId]:
+    def members_that_must_promise_install(self) -> frozenset[ModuleId]:
         """The members that must promise to install the token, before any module may install it."""
-        return get_members_that_must_promise(self.predecessor, self.successor)
+        return get_members_that_must_promise_install(self.predecessor, self.successor)
 
     @property
     def members_that_must_install(self) -> frozenset[ModuleId]:
@@ -85,13 +85,13 @@ class LedgerEntry(msgspec.Struct, kw_only=True):
     def pending_members(self) -> frozenset[ModuleId]:
         """The members that the current stage waits for."""
         if self.stage is InstallationStage.ACCEPTED:
-            return self.members_that_must_promise - self.promises.keys()
+            return self.members_that_must_promise_install - self.promises.keys()
         if self.stage is InstallationStage.ABANDONING:
             requested = release.verify_abandonment_request(
                 self.predecessor, self.successor.body.predecessor, self.abandonment, None
             )
             return (
-                release.get_members_that_must_release(self.predecessor, self.successor)
+                release.get_members_that_must_confirm_abandon(self.predecessor, self.successor)
                 - self.releases.keys()
                 - frozenset(requested.lost)
             )
@@ -106,18 +106,18 @@ class LedgerEntry(msgspec.Struct, kw_only=True):
     @property
     def wire_encoding(self) -> bytes:
         """The token as sent to modules: a delta from the previous token, or the whole token if it is the first."""
-        return encode_difference(self.successor) if self.predecessor.version else self.successor.encoded
+        return encode_token_delta(self.successor) if self.predecessor.version else self.successor.encoded
 
-    def check_promise(self, member: ModuleId, promise: bytes) -> None:
+    def check_install_promise(self, member: ModuleId, promise: bytes) -> None:
         """Verify a member's promise to install this token; raises FormatError, SignatureError, PromiseMissing."""
         body, successor = self.successor.body, self.successor.hash
-        if verify_promise(self.predecessor, body.predecessor, successor, promise) != member:
+        if verify_install_promise(self.predecessor, body.predecessor, successor, promise) != member:
             raise PromiseMissing("a member sent the promise of another member")
 
     @property
-    def promised_by_all(self) -> bool:
+    def has_all_install_promises(self) -> bool:
         """Whether all required members have promised to install the token, so that a module could have installed it."""
-        return self.members_that_must_promise <= self.promises.keys()
+        return self.members_that_must_promise_install <= self.promises.keys()
 
     @property
     def abandonment_proof(self) -> release.AbandonmentProof:
@@ -135,56 +135,60 @@ class LedgerEntry(msgspec.Struct, kw_only=True):
             return False
         return True
 
-    def check_release(self, member: ModuleId, encoded: bytes) -> None:
+    def check_abandon_confirmation(self, member: ModuleId, encoded: bytes) -> None:
         """Verify a module's confirmation that it will not install the abandoned token.
 
         The confirmation must be for the current abandonment request. Raises FormatError, SignatureError, StateMismatch.
         """
-        releaser = release.get_possible_installers(self.predecessor, self.successor).get(member)
+        releaser = release.get_modules_that_could_install(self.predecessor, self.successor).get(member)
         if releaser is None:
             raise StateMismatch("the release is from a module that could not install the token")
         requested = release.verify_abandonment_request(
             self.predecessor, self.successor.body.predecessor, self.abandonment, None
         )
-        release.verify_release(self.predecessor, self.successor.body.predecessor, requested, releaser, encoded)
+        release.verify_abandon_confirmation(
+            self.predecessor, self.successor.body.predecessor, requested, releaser, encoded
+        )
 
     def detect_stage_completion(self) -> InstallationEvent | None:
         """Return the event that completes the current stage, or None while something is missing."""
         if self.stage is InstallationStage.SPREADING and self.installed_by_all:
             return InstallationEvent.INSTALLED_BY_ALL
-        if self.stage is InstallationStage.ACCEPTED and self.promised_by_all:
+        if self.stage is InstallationStage.ACCEPTED and self.has_all_install_promises:
             return InstallationEvent.PROMISED_BY_ALL
-        if self.stage is InstallationStage.ABANDONING and self.installed and self.promised_by_all:
+        if self.stage is InstallationStage.ABANDONING and self.installed and self.has_all_install_promises:
             return InstallationEvent.FOUND_INSTALLED
         return None
 
-    def plan_delivery(self, member: ModuleId, abandonment_proof: release.AbandonmentProof | None) -> Delivery | None:
+    def choose_next_message(
+        self, member: ModuleId, abandonment_proof: release.AbandonmentProof | None
+    ) -> Delivery | None:
         """Return the next message for a member that has installed the previous token; None if it must wait."""
-        if self.stage is not InstallationStage.INSTALLED and member not in release.get_possible_installers(
+        if self.stage is not InstallationStage.INSTALLED and member not in release.get_modules_that_could_install(
             self.predecessor, self.successor
         ):
             return None  # not a member, so it only gets tokens that can no longer be abandoned
         if self.stage is InstallationStage.ABANDONING and member not in self.releases:
             return messages.ReleaseSuccessor(self.abandonment)
         if self.stage in {InstallationStage.SPREADING, InstallationStage.INSTALLED}:
-            promises = tuple(self.promises[member] for member in sorted(self.members_that_must_promise))
+            promises = tuple(self.promises[member] for member in sorted(self.members_that_must_promise_install))
             return messages.Ingest(self.wire_encoding, promises, self.statement)
-        if member in self.members_that_must_promise - self.promises.keys():
+        if member in self.members_that_must_promise_install - self.promises.keys():
             # Even if the member has agreed to abandon the token, because another module may have installed it.
             return messages.PromiseSuccessor(self.wire_encoding, abandonment_proof)
         return None
 
-    def plan_follow_up(self, member: ModuleId) -> Delivery | None:
+    def choose_message_after_install(self, member: ModuleId) -> Delivery | None:
         """Return any further message for a member that has installed this token; None if there is none."""
         if self.abandonment and not self.statement:
             # Ingest returns the member's statement of installation, which modules that gave up the token need.
             return messages.Ingest(self.successor.encoded, ())
-        if member in self.members_that_must_promise - self.promises.keys():
+        if member in self.members_that_must_promise_install - self.promises.keys():
             # A ledger restored from a backup may lack a promise that the member has made.
             return messages.PromiseSuccessor(self.successor.encoded)
-        return self._plan_newcomer_delivery(member)
+        return self._choose_key_transfer_message(member)
 
-    def _plan_newcomer_delivery(self, member: ModuleId) -> Delivery | None:
+    def _choose_key_transfer_message(self, member: ModuleId) -> Delivery | None:
         """Return the next message that is needed to transfer the domain keys to the new member."""
         newcomer = self.new_member
         if newcomer is None:
@@ -239,7 +243,7 @@ class DomainTokenChain:
     def verify(self, token: bytes, now: int | None) -> LedgerEntry:
         """Verify that a token follows the newest one, and return its entry; raises like ``verify_next_token``."""
         state, position = self.newest
-        return LedgerEntry(predecessor=state, successor=verify_successor(state, position.hash, token, now))
+        return LedgerEntry(predecessor=state, successor=verify_next_token(state, position.hash, token, now))
 
     def append(self, entry: LedgerEntry) -> None:
         """Add an entry that is already stored."""
@@ -254,7 +258,7 @@ class DomainTokenChain:
         """Return the entry of a version, or None."""
         return self.entries[version - 1] if 0 < version <= len(self.entries) else None
 
-    def plan_delivery(
+    def choose_next_message(
         self, member: ModuleId, position: DomainVersionReference | None, promised: bytes | None = None
     ) -> Delivery | None:
         """Return the next message for a module, or None if it must wait.
@@ -265,14 +269,14 @@ class DomainTokenChain:
         """
         if position is None:
             return messages.AdoptGenesis(self._genesis)
-        if not self.contains_position(position):
+        if not self.contains_version(position):
             return None
         following = self.get_entry(position.version + 1)
         if following is not None:
-            return following.plan_delivery(member, self.abandonment_proofs.get(promised or b""))
-        return None if self.in_flight is None else self.in_flight.plan_follow_up(member)
+            return following.choose_next_message(member, self.abandonment_proofs.get(promised or b""))
+        return None if self.in_flight is None else self.in_flight.choose_message_after_install(member)
 
-    def contains_position(self, position: DomainVersionReference) -> bool:
+    def contains_version(self, position: DomainVersionReference) -> bool:
         """Whether the chain contains this version with this hash."""
         if position.version == 0:
             return position.hash == self._initial.domain

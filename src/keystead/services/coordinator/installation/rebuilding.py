@@ -9,7 +9,7 @@ from typing import Protocol
 
 from keystead.core.domain.domain_token import hash_token
 from keystead.core.domain.installation import InstallationStage, TokenRepository
-from keystead.core.keys.repository import DomainKeyFence
+from keystead.core.keys.repository import DomainKeyWriteFence
 from keystead.core.ports import Clock
 from keystead.errors import PromiseMissing, Refusal
 from keystead.identifiers import ModuleId
@@ -35,7 +35,7 @@ async def rebuild_repository(
     ledger: DomainTokenChain,
     documents: PublishedDocuments,
     repository: TokenRepository,
-    fence: DomainKeyFence,
+    fence: DomainKeyWriteFence,
     clock: Clock,
     report: EventLogger,
 ) -> None:
@@ -59,7 +59,9 @@ async def rebuild_repository(
                 rival = next(
                     (hash_token(token.token) for token in accepted[version - 1 : version]), entry.position.hash
                 )
-                await writer.store_installed(entry, documents.promises(version, entry.members_that_must_promise), rival)
+                await writer.store_installed(
+                    entry, documents.promises(version, entry.members_that_must_promise_install), rival
+                )
                 report("installation_found", version=version)
             ledger.append(entry)
             version += 1
@@ -72,7 +74,7 @@ async def rebuild_repository(
 class _RepositoryWriter:
     """Writes verified tokens to the repository, in the same steps as an installation."""
 
-    def __init__(self, repository: TokenRepository, fence: DomainKeyFence, clock: Clock) -> None:
+    def __init__(self, repository: TokenRepository, fence: DomainKeyWriteFence, clock: Clock) -> None:
         self._repository = repository
         self._fence = fence
         self._clock = clock
@@ -87,14 +89,14 @@ class _RepositoryWriter:
         Raises PromiseMissing unless all required members have signed a promise to install it.
         """
         for member, promise in promises.items():
-            entry.check_promise(member, promise)
-        if entry.members_that_must_promise - promises.keys():
+            entry.check_install_promise(member, promise)
+        if entry.members_that_must_promise_install - promises.keys():
             raise PromiseMissing("some required members have not signed a promise to install the domain token")
         if rival != entry.position.hash:
             await self._repository.mark_abandoned(rival)
         await self.store_accepted(entry)
         for member, promise in promises.items():
-            await self._repository.save_promise(entry.position.hash, member, promise)
+            await self._repository.save_install_promise(entry.position.hash, member, promise)
         for key in entry.added_keys:
             await self._fence.allow_writes(key, self._clock.now())
         await self._repository.set_stage(entry.position.hash, InstallationStage.INSTALLED)

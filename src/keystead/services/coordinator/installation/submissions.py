@@ -12,7 +12,7 @@ from keystead.core.domain.installation import (
     SubmissionDecision,
     decide_submission,
 )
-from keystead.core.protocols.coordination import InstallTokenRequest, verify_submission
+from keystead.core.protocols.coordination import InstallTokenRequest, verify_install_token_request
 from keystead.errors import InstallationDenied, Refusal
 from keystead.identifiers import OperatorId
 from keystead.services.coordinator.installation.ledger import DomainTokenChain, LedgerEntry
@@ -51,8 +51,8 @@ def evaluate_submission(
     NotPermitted, SignatureError, FormatError.
     """
     state, _ = ledger.newest
-    submitter = state.require_govern_or_carry(OperatorId(request.submitter), "the submitter")
-    verify_submission(request, submitter.public)
+    submitter = state.require_approver_or_submitter(OperatorId(request.submitter), "the submitter")
+    verify_install_token_request(request, submitter.public)
     body = domain_token.BODY_CODEC.decode(domain_token.CODEC.decode(request.token).body)
     position = DomainVersionReference(body.state.version, domain_token.hash_token(request.token))
     superseded = _find_superseded_entry(ledger, body)

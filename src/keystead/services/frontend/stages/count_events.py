@@ -7,13 +7,19 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
-from keystead.core.audit.event_counts import CheckedCounts, check_counts, rank_names
+from keystead.core.audit.event_counts import ValidatedEventCounts, rank_names_by_event_count, validate_event_counts
 from keystead.core.audit.event_pages import select_one_result_per_module
-from keystead.core.operations.access.events import EventsPermitResponse
+from keystead.core.operations.access.events import EventAuthorizationResponse
 from keystead.core.ports import Clock
 from keystead.core.protocols.aws_json import extension
 from keystead.core.protocols.aws_json.rendering import encode_response_body
-from keystead.core.protocols.event_counts import COUNT_PERMIT_CODEC, SLOT_MS, CountQuery, Ranking, TrailCounts
+from keystead.core.protocols.event_counts import (
+    COUNT_AUTHORIZATION_CODEC,
+    TIME_SLOT_DURATION_MS,
+    AuditTrailCounts,
+    CountQuery,
+    Ranking,
+)
 from keystead.core.protocols.signed import get_active_member_keys
 from keystead.errors import Refusal
 from keystead.key_requests.admission import AdmittedRequest
@@ -24,7 +30,7 @@ from keystead.transport.replies import ensure_task
 
 _MS_PER_SECOND: Final = 1_000
 _RANKING_SIZE: Final = 10
-_permit_decoder: Final = msgspec.json.Decoder(EventsPermitResponse)
+_permit_decoder: Final = msgspec.json.Decoder(EventAuthorizationResponse)
 
 
 class CountEventsStage:
@@ -49,11 +55,11 @@ class CountEventsStage:
             return executed
         await ensure_task()
         permit = _permit_decoder.decode(outcome.body).permit
-        query = COUNT_PERMIT_CODEC.decode(permit).query
+        query = COUNT_AUTHORIZATION_CODEC.decode(permit).query
         found = select_one_result_per_module(self._check_counts(await self._readers.fetch_counts(permit), query))
         return ExecutedRequest(replace(outcome, body=encode_response_body(self._build_response(found, query))))
 
-    def _check_counts(self, responses: Sequence[TrailCounts], query: CountQuery) -> Iterator[CheckedCounts]:
+    def _check_counts(self, responses: Sequence[AuditTrailCounts], query: CountQuery) -> Iterator[ValidatedEventCounts]:
         """Yield the event counts of each security module's audit trail.
 
         Counts that are invalid are logged and skipped.
@@ -61,22 +67,24 @@ class CountEventsStage:
         members, now = get_active_member_keys(self._domain.state), self._clock.now()
         for response in responses:
             try:
-                yield check_counts(response, query, members.get(response.module), now)
+                yield validate_event_counts(response, query, members.get(response.module), now)
             except Refusal as refusal:
                 self._report(f"module {response.module.hex()}: {refusal}")
 
-    def _build_response(self, found: Sequence[CheckedCounts], query: CountQuery) -> extension.CountEventsResponse:
+    def _build_response(
+        self, found: Sequence[ValidatedEventCounts], query: CountQuery
+    ) -> extension.CountEventsResponse:
         counts = [checked.counts for checked in found]
-        completeness = describe_completeness(found, self._domain.state, query.slots.stop * SLOT_MS)
+        completeness = describe_completeness(found, self._domain.state, query.time_slots.stop * TIME_SLOT_DURATION_MS)
         keys_since = max((module.keys_since for module in counts), default=0)
         return extension.CountEventsResponse(
             periods=[
                 extension.EventPeriod(
-                    start_time=slot * SLOT_MS // _MS_PER_SECOND,
+                    start_time=slot * TIME_SLOT_DURATION_MS // _MS_PER_SECOND,
                     succeeded=sum([module.periods[index][0] for module in counts]),
                     failed=sum([module.periods[index][1] for module in counts]),
                 )
-                for index, slot in enumerate(query.slots[:: query.slots_per_period])
+                for index, slot in enumerate(query.time_slots[:: query.slots_per_period])
             ],
             callers=_merge_rankings(module.callers for module in counts),
             operations=_merge_rankings(module.operations for module in counts),
@@ -89,5 +97,5 @@ class CountEventsStage:
 
 
 def _merge_rankings(rankings: Iterable[Ranking]) -> list[extension.NamedCount]:
-    ranked = rank_names(chain.from_iterable(rankings), _RANKING_SIZE)
+    ranked = rank_names_by_event_count(chain.from_iterable(rankings), _RANKING_SIZE)
     return [extension.NamedCount(name=name, count=count) for name, count in ranked]

@@ -69,7 +69,7 @@ class DescribeDomainStage:
             members=domain_description.describe_members(state, reachable, await progress.read_installed_versions()),
             domain_keys=domain_description.describe_domain_keys(state),
             versions=[
-                domain_description.describe_version(version, state)
+                domain_description.describe_domain_version(version, state)
                 for version in await progress.list_versions(domain_description.MAX_LISTED_VERSIONS)
             ],
             rotation=rotation,
@@ -84,7 +84,9 @@ class DescribeDomainStage:
         if rotation.stage is RotationStage.RESEALING and not rotation.paused:
             rotation, rate = await self._measure_rate(rotation)
         backlog = (
-            await self._progress.read_backlog(rotation) if rotation.is_open else domain_description.RotationBacklog()
+            await self._progress.read_backlog(rotation)
+            if rotation.is_unfinished
+            else domain_description.RotationBacklog()
         )
         return domain_description.describe_rotation(rotation, self._domain.state, backlog, rate, self._clock.now())
 

@@ -8,9 +8,9 @@ from msgspec.structs import replace
 
 from keystead.core.audit.accounts import list_visible_keys
 from keystead.core.audit.event_pages import (
-    ModuleResult,
+    ModuleAuditQueryResult,
     VerifiedEvents,
-    find_unconfirmed_modules,
+    find_modules_with_unconfirmed_events,
     pop_newest_entries,
     select_one_result_per_module,
     verify_events,
@@ -19,12 +19,18 @@ from keystead.core.audit.events import build_cloudtrail_event
 from keystead.core.audit.lookup import parse_user_name
 from keystead.core.audit.reading import AuditEntry
 from keystead.core.domain.state import DomainState
-from keystead.core.operations.access.events import EventsPermitResponse, build_event_page
+from keystead.core.operations.access.events import EventAuthorizationResponse, build_event_page_query
 from keystead.core.ports import Clock
 from keystead.core.printable import escape_unprintable_json
 from keystead.core.protocols.aws_json import extension
 from keystead.core.protocols.aws_json.rendering import encode_response_body
-from keystead.core.protocols.event_lookup import EventPage, PageToken, TrailEvents, decode_page_token, encode_page_token
+from keystead.core.protocols.event_lookup import (
+    AuditTrailEvents,
+    EventPageRequest,
+    PageToken,
+    decode_page_token,
+    encode_page_token,
+)
 from keystead.core.protocols.signed import get_active_member_keys
 from keystead.errors import FormatError, Refusal, ServiceError
 from keystead.key_requests.admission import AdmittedRequest
@@ -35,7 +41,7 @@ from keystead.transport.replies import ensure_task
 _MS_PER_SECOND: Final = 1_000
 _MAX_EVENT_BYTES: Final = 100 * 1024
 """Above this size, CloudTrail omits an event's request parameters."""
-_permit_decoder: Final = msgspec.json.Decoder(EventsPermitResponse)
+_permit_decoder: Final = msgspec.json.Decoder(EventAuthorizationResponse)
 
 
 class DomainStateSource(Protocol):
@@ -67,7 +73,7 @@ class LookupEventsStage:
         if outcome.code or not isinstance(request, extension.LookupEventsRequest):
             return executed
         await ensure_task()
-        page = build_event_page(request, admitted.authenticated.account)
+        page = build_event_page_query(request, admitted.authenticated.account)
         try:
             token = decode_page_token(page)
         except FormatError:
@@ -81,7 +87,7 @@ class LookupEventsStage:
         )
 
     def _verify_events(
-        self, responses: Sequence[TrailEvents], page: EventPage, token: PageToken
+        self, responses: Sequence[AuditTrailEvents], page: EventPageRequest, token: PageToken
     ) -> Iterator[VerifiedEvents]:
         """Yield each module's events, skipping any module whose events fail verification."""
         members, now = get_active_member_keys(self._domain.state), self._clock.now()
@@ -95,7 +101,7 @@ class LookupEventsStage:
                     self._report(f"module {module.hex()}: {refusal}")
 
     def _build_response(
-        self, found: Sequence[VerifiedEvents], page: EventPage, latest: int
+        self, found: Sequence[VerifiedEvents], page: EventPageRequest, latest: int
     ) -> extension.LookupEventsResponse:
         query, entries = page.query, pop_newest_entries(found, page.limit)
         completeness = describe_completeness(found, self._domain.state, query.end)
@@ -112,7 +118,7 @@ class LookupEventsStage:
         )
 
 
-class Completeness(NamedTuple):
+class EventCompleteness(NamedTuple):
     """The fields of a response that say which events may be missing."""
 
     since: float | None
@@ -120,15 +126,17 @@ class Completeness(NamedTuple):
     modules_away: list[extension.ModuleAway]
 
 
-def describe_completeness(found: Sequence[ModuleResult], domain: DomainState, end_ms: int) -> Completeness:
+def describe_completeness(
+    found: Sequence[ModuleAuditQueryResult], domain: DomainState, end_ms: int
+) -> EventCompleteness:
     """Return the period for which these results are complete, and the modules whose events may be missing.
 
     ``end_ms`` is the end of the period that the query asks for.
     """
-    missing = find_unconfirmed_modules(found, get_active_member_keys(domain))
+    missing = find_modules_with_unconfirmed_events(found, get_active_member_keys(domain))
     completion_times = [trail.until for trail in found if trail.module not in missing and trail.until]
     since = max((trail.since for trail in found), default=0)
-    return Completeness(
+    return EventCompleteness(
         since / _MS_PER_SECOND if since else None,
         min([*completion_times, end_ms]) / _MS_PER_SECOND if completion_times else None,
         [

@@ -8,19 +8,19 @@ and uses it immediately would be rejected. Security does not depend on this dela
 import asyncio
 from typing import Final
 
-from keystead.core.protocols.proof import SIGNED_PROOF_VERSION
+from keystead.core.protocols.proof import CLIENT_SIGNED_PROOF_VERSION
 from keystead.key_requests.admission import AdmittedRequest
 from keystead.key_requests.execution import ExecutedRequest
 
 SIGNATURE_TIME_RESOLUTION_SECONDS: Final = 1.0
 
 
-async def wait_for_next_signature_time(admitted: AdmittedRequest, executed: ExecutedRequest) -> None:
+async def delay_after_signed_alias_change(admitted: AdmittedRequest, executed: ExecutedRequest) -> None:
     """Delay the response by one second after a Signature Version 4A request that sets the target of an alias.
 
     Signatures are dated in whole seconds, and a later signed change that uses the alias must be newer than the alias.
     """
     change = executed.outcome.change
-    is_signed = admitted.authenticated.proof[0] == SIGNED_PROOF_VERSION
+    is_signed = admitted.authenticated.proof[0] == CLIENT_SIGNED_PROOF_VERSION
     if is_signed and change is not None and any(alias.target is not None for alias in change.aliases):
         await asyncio.sleep(SIGNATURE_TIME_RESOLUTION_SECONDS)

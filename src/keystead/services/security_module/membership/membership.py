@@ -24,10 +24,10 @@ import msgspec
 
 from keystead import errors
 from keystead.core.domain import domain_token, genesis, holders, promise, release, succession
-from keystead.core.domain.promise import get_members_that_must_promise
+from keystead.core.domain.promise import get_members_that_must_promise_install
 from keystead.core.domain.release import AbandonmentProof
 from keystead.core.domain.state import DomainState, MemberRole
-from keystead.core.domain.succession import VerifiedSuccessorToken
+from keystead.core.domain.succession import VerifiedNextToken
 from keystead.core.domain.token_difference import rebuild_token
 from keystead.core.ports import Randomness
 from keystead.identifiers import DomainId, DomainKeyId
@@ -36,12 +36,12 @@ from keystead.primitives.hpke import RecipientKey
 from keystead.primitives.sealing import LongTermKey
 from keystead.services.security_module.membership import tokens
 from keystead.services.security_module.membership.promises import (
-    get_promised_hash,
-    make_offer,
-    make_promise,
-    make_release,
-    require_may_install,
+    get_promised_token_hash,
+    make_abandon_confirmation,
+    make_install_promise,
+    make_sealing_key_proposal,
     require_no_conflicting_promise,
+    require_token_not_abandoned,
     select_sealing_key,
 )
 from keystead.services.security_module.state.store import DomainKeyRetirement, MembershipRecord, StateStore
@@ -82,10 +82,10 @@ class Membership:
         return self._require_domain()[1]
 
     @property
-    def promised_hash(self) -> bytes | None:
+    def promised_token_hash(self) -> bytes | None:
         """Hash of the domain token that this module has promised to install next; None if there is none."""
         record = self._state_store.record
-        return None if record is None else get_promised_hash(record)
+        return None if record is None else get_promised_token_hash(record)
 
     @property
     def promised_token(self) -> bytes:
@@ -99,7 +99,7 @@ class Membership:
             raise errors.PromiseMissing("the module has not promised a token")
         return token
 
-    def resume(self) -> None:
+    def install_stored_token(self) -> None:
         """Verify and install the stored token after a restart; raises OperatorError if it does not verify."""
         record = self._state_store.record
         if record is None:
@@ -123,7 +123,7 @@ class Membership:
             raise errors.WrongDomain("the module already belongs to a domain")
         document = genesis.CODEC.decode(encoded)
         self._require_pinned_domain(genesis.compute_domain_id(document.body))
-        state = genesis.verify_operators(document.body, document.operators)
+        state = genesis.verify_operator_signatures(document.body, document.operators)
         self._require_listed_as_member(state)
         identity = self._state_store.identity
         return genesis.sign_as_member(document.body, identity.id, identity.signing).signature
@@ -144,7 +144,7 @@ class Membership:
         self._state_store.save(MembershipRecord(encoded))
         return self._install(tokens.InstalledDomain(state, state.domain_id, {}))
 
-    def propose(self, approved: bytes, now: int) -> bytes:
+    def build_next_token(self, approved: bytes, now: int) -> bytes:
         """Build the next domain token from an approved change request, without changing any state.
 
         Raises as ``issue_token`` does.
@@ -156,38 +156,38 @@ class Membership:
             current.state, current.hash, approved, current.keys, self._state_store.identity, self._randomness, now
         )
 
-    def promise(self, token: bytes, abandonment_proof: AbandonmentProof | None, now: int) -> bytes:
+    def promise_to_install(self, token: bytes, abandonment_proof: AbandonmentProof | None, now: int) -> bytes:
         """Return this module's signed promise to install this domain token next, and no other.
 
         The promise is on disk before it is returned. Errors of ``make_install_promise`` pass through.
         """
         record, current = self._require_domain()
         token = rebuild_token(current.state, current.hash, token)
-        updated, signed = make_promise(self._state_store, record, current, token, abandonment_proof, now)
+        updated, signed = make_install_promise(self._state_store, record, current, token, abandonment_proof, now)
         self._save_if_changed(updated)
         return signed
 
-    def release(self, approved: bytes, now: int) -> bytes:
+    def confirm_token_abandonment(self, approved: bytes, now: int) -> bytes:
         """Return a signed confirmation that this module will not install a domain token that a quorum has abandoned.
 
         The specification calls this confirmation a *release*. It is on disk before it is returned. Errors of
         ``make_abandon_confirmation`` pass through.
         """
         record, current = self._require_domain()
-        updated, signed = make_release(self._state_store, record, current, approved, now)
+        updated, signed = make_abandon_confirmation(self._state_store, record, current, approved, now)
         self._save_if_changed(updated)
         return signed
 
-    def offer(self, dropping: bytes) -> bytes:
+    def propose_sealing_key(self, dropping: bytes) -> bytes:
         """Return a signed new public key, with which this module can receive the keys in the next domain token.
 
         The specification calls this an *offer*. The private key is on disk before the public key is returned. Errors of
         ``make_sealing_key_proposal`` pass through.
         """
         record, current = self._require_domain()
-        updated, key = make_offer(self._state_store, record, current, dropping, self._randomness)
+        updated, key = make_sealing_key_proposal(self._state_store, record, current, dropping, self._randomness)
         if key is not None:
-            self._state_store.save_offer(key, updated)
+            self._state_store.save_proposed_sealing_key(key, updated)
         return updated.offer
 
     def install_token(
@@ -203,11 +203,11 @@ class Membership:
         token = rebuild_token(current.state, current.hash, token)
         if domain_token.hash_token(token) == current.hash:
             return current
-        successor = succession.verify_successor(current.state, current.hash, token, None)
+        successor = succession.verify_next_token(current.state, current.hash, token, None)
         # Stops the coordinator (T5) from forking the domain by installing another token than the promised one (M14).
-        if self._state_store.identity.id in get_members_that_must_promise(current.state, successor):
+        if self._state_store.identity.id in get_members_that_must_promise_install(current.state, successor):
             require_no_conflicting_promise(record, successor)
-        require_may_install(record, current, successor, statement)
+        require_token_not_abandoned(record, current, successor, statement)
         updated = MembershipRecord(
             record.genesis,
             current.state,
@@ -222,10 +222,10 @@ class Membership:
         if key is None or key is self._state_store.identity.sealing:
             self._state_store.save(updated)
         else:
-            self._state_store.renew(key, updated)
+            self._state_store.replace_sealing_key(key, updated)
         return self._install(installed)
 
-    def export_random_key(self, statement: bytes) -> bytes:
+    def export_token_key(self, statement: bytes) -> bytes:
         """Return the key that decrypts the domain keys in the installed domain token, encrypted for a new member.
 
         ``statement`` is that member's signed confirmation that it has installed the same token. Raises NotAMember if
@@ -234,14 +234,14 @@ class Membership:
         """
         record, current = self._require_domain()
         # Only a listed member that has installed this token gets the keys, so an abandoned token leaks none (ADR 0025).
-        member = release.verify_installation_statement(current.state, current.hash, statement)
+        member = release.verify_install_confirmation(current.state, current.hash, statement)
         body = domain_token.BODY_CODEC.decode(domain_token.CODEC.decode(record.token).body)
         identity = self._state_store.identity
         self._send_token_to_device(record)
-        with tokens.open_package(body, identity.id, identity.sealing, record.imported_random_key) as package:
-            return tokens.hand_over_package(current, member, package, identity)
+        with tokens.decrypt_member_secrets(body, identity.id, identity.sealing, record.imported_random_key) as package:
+            return tokens.encrypt_secrets_for_new_member(current, member, package, identity)
 
-    def import_random_key(self, imported_random_key: bytes) -> tokens.InstalledDomain:
+    def import_token_key(self, imported_random_key: bytes) -> tokens.InstalledDomain:
         """Decrypt the domain keys with the key that another member exported for this module; return the domain.
 
         Raises NotAMember if this module is not a member. Errors of ``open_domain_keys`` pass through. After an error,
@@ -259,11 +259,11 @@ class Membership:
     def sign_installation_statement(self) -> bytes:
         """Return a signed statement that this module has installed the current token."""
         current, identity = self.installed_domain, self._state_store.identity
-        return release.INSTALLATION_STATEMENT_CODEC.encode(
-            release.sign_installation_statement(current.state.domain, current.hash, identity.id, identity.signing)
+        return release.INSTALL_CONFIRMATION_CODEC.encode(
+            release.sign_install_confirmation(current.state.domain, current.hash, identity.id, identity.signing)
         )
 
-    def attest_destruction(self) -> bytes:
+    def attest_sealing_key_destruction(self) -> bytes:
         """Return a signed statement that this module's previous sealing (decryption) keys are destroyed.
 
         A module that was removed from the domain destroys its current sealing key first. Raises StillMember for an
@@ -281,9 +281,9 @@ class Membership:
         if member is None and any(
             holder.sealing == sha256(identity.encode_public_sealing_key(identity.sealing)) for holder in state.holders
         ):
-            self._state_store.renew(RecipientKey.generate(self._randomness), record)
-        self._state_store.require_erasure_complete()
-        return holders.CODEC.encode(holders.sign_attestation(state.domain, state.version, identity.signing))
+            self._state_store.replace_sealing_key(RecipientKey.generate(self._randomness), record)
+        self._state_store.require_old_root_secrets_erased()
+        return holders.CODEC.encode(holders.sign_destruction_attestation(state.domain, state.version, identity.signing))
 
     def _verify_record(self, record: MembershipRecord, key: RecipientKey | None) -> tokens.InstalledDomain:
         """Verify the domain token in the module's membership record, and return the domain that it describes.
@@ -296,14 +296,14 @@ class Membership:
         # Rejects a stored record that combines this genesis with the chain of another domain.
         if record.predecessor.domain != first.domain:
             raise errors.WrongDomain("the token's predecessor is of another domain than the genesis")
-        successor = succession.verify_successor(record.predecessor, record.predecessor_hash, record.token, None)
-        promise.require_promises(record.predecessor, record.predecessor_hash, successor, record.promises)
+        successor = succession.verify_next_token(record.predecessor, record.predecessor_hash, record.token, None)
+        promise.require_install_promises(record.predecessor, record.predecessor_hash, successor, record.promises)
         return tokens.InstalledDomain(
             successor.state, successor.hash, self._open_domain_keys(successor, key, record.imported_random_key)
         )
 
     def _open_domain_keys(
-        self, successor: VerifiedSuccessorToken, key: RecipientKey | None, imported_random_key: bytes
+        self, successor: VerifiedNextToken, key: RecipientKey | None, imported_random_key: bytes
     ) -> Mapping[DomainKeyId, LongTermKey]:
         identity = self._state_store.identity
         recipients = domain_token.list_recipients(successor.state, successor.request.change)

@@ -16,11 +16,11 @@ import msgspec
 from keystead.core.domain import domain_token, promise, release, succession
 from keystead.core.domain.change_request import DropDomainKey
 from keystead.core.domain.offer import CODEC as OFFERS
-from keystead.core.domain.offer import sign_offer
-from keystead.core.domain.promise import get_members_that_must_promise
-from keystead.core.domain.release import AbandonmentProof, PromiseReleaseStatement, require_abandoned
+from keystead.core.domain.offer import sign_proposed_sealing_key
+from keystead.core.domain.promise import get_members_that_must_promise_install
+from keystead.core.domain.release import AbandonConfirmation, AbandonmentProof, require_abandoned
 from keystead.core.domain.state import MemberRole
-from keystead.core.domain.succession import VerifiedSuccessorToken
+from keystead.core.domain.succession import VerifiedNextToken
 from keystead.core.ports import Randomness
 from keystead.errors import Abandoned, NotAMember, OfferMissing, PromiseBroken, TooEarly
 from keystead.primitives.hpke import RecipientKey
@@ -30,7 +30,7 @@ from keystead.services.security_module.state.store import MembershipRecord, Stat
 _replace = msgspec.structs.replace
 
 
-def make_promise(
+def make_install_promise(
     state_store: StateStore,
     record: MembershipRecord,
     current: InstalledDomain,
@@ -47,30 +47,30 @@ def make_promise(
     """
     token_hash = domain_token.hash_token(token)
     if token_hash == current.hash:
-        return record, _find_own_promise(state_store, record)
-    if get_promised_hash(record) == token_hash:
+        return record, _find_own_install_promise(state_store, record)
+    if get_promised_token_hash(record) == token_hash:
         return record, record.promised
     # Stops the coordinator (T5) from reviving a token that a quorum has abandoned.
     _reject_if_abandoned(record, token_hash)
     record = _clear_abandoned_promise(record, current, abandonment_proof)
-    successor = succession.verify_successor(current.state, current.hash, token, now)
+    successor = succession.verify_next_token(current.state, current.hash, token, now)
     identity = state_store.identity
-    if identity.id not in get_members_that_must_promise(current.state, successor):
+    if identity.id not in get_members_that_must_promise_install(current.state, successor):
         raise NotAMember("the token does not need this module's promise")
-    _require_retirement_period(record, current, successor, now)
+    _require_retirement_period_elapsed(record, current, successor, now)
     # Stops a faulty proposer from blocking the domain forever with a token that this module could not install.
     _require_domain_keys_decryptable(state_store, successor)
-    signed = promise.sign_promise(current.state.domain, current.hash, token_hash, identity.id, identity.signing)
+    signed = promise.sign_install_promise(current.state.domain, current.hash, token_hash, identity.id, identity.signing)
     encoded = promise.CODEC.encode(signed)
     return _replace(record, promised=encoded, promised_token=token), encoded
 
 
-def get_promised_hash(record: MembershipRecord) -> bytes | None:
+def get_promised_token_hash(record: MembershipRecord) -> bytes | None:
     """Return the hash of the token that the module has promised to install; None if there is none."""
     return promise.CODEC.decode(record.promised).successor if record.promised else None
 
 
-def make_release(
+def make_abandon_confirmation(
     state_store: StateStore, record: MembershipRecord, current: InstalledDomain, approved: bytes, now: int
 ) -> tuple[MembershipRecord, bytes]:
     """Sign a confirmation that this module will not install a domain token that a quorum has abandoned.
@@ -81,19 +81,19 @@ def make_release(
     for encoded in record.releases:
         if release.CODEC.decode(encoded).abandonment == abandonment:
             return record, encoded
-    signed = release.sign_release(
+    signed = release.sign_abandon_confirmation(
         current.state.domain,
         current.hash,
         abandonment,
         state_store.identity.id,
         state_store.identity.signing,
-        had_promised=abandonment.successor in {get_promised_hash(record), *record.abandoned},
+        had_promised=abandonment.successor in {get_promised_token_hash(record), *record.abandoned},
     )
     encoded = release.CODEC.encode(signed)
     return _replace(record, releases=(*record.releases, encoded)), encoded
 
 
-def make_offer(
+def make_sealing_key_proposal(
     state_store: StateStore, record: MembershipRecord, current: InstalledDomain, dropping: bytes, randomness: Randomness
 ) -> tuple[MembershipRecord, RecipientKey | None]:
     """Propose a new key pair (sealing key) with which this module will receive domain keys.
@@ -117,7 +117,7 @@ def make_offer(
             raise PromiseBroken("the module offered a key for another change that may still be installed")
     key = RecipientKey.generate(randomness)
     number = record.offers + 1
-    signed = sign_offer(
+    signed = sign_proposed_sealing_key(
         current.state.domain,
         current.hash,
         dropping,
@@ -130,8 +130,8 @@ def make_offer(
     return _replace(record, offers=number, offer=OFFERS.encode(signed)), key
 
 
-def require_may_install(
-    record: MembershipRecord, current: InstalledDomain, successor: VerifiedSuccessorToken, statement: bytes
+def require_token_not_abandoned(
+    record: MembershipRecord, current: InstalledDomain, successor: VerifiedNextToken, statement: bytes
 ) -> None:
     """Raise Abandoned if a quorum has abandoned this domain token, so that the module must not install it.
 
@@ -142,21 +142,21 @@ def require_may_install(
     """
     if successor.hash in record.abandoned:
         raise Abandoned("the module has proof that the token is abandoned")
-    own_releases = _find_releases(record, successor.hash)
+    own_releases = _find_abandon_confirmations(record, successor.hash)
     if own_releases:
         lost = frozenset(module for release in own_releases for module in release.abandonment.lost)
         if not statement:
             raise Abandoned("the module has released the token")
-        release.require_installation_statement(current.state, successor, lost, statement)
+        release.require_install_confirmation(current.state, successor, lost, statement)
 
 
-def require_no_conflicting_promise(record: MembershipRecord, successor: VerifiedSuccessorToken) -> None:
+def require_no_conflicting_promise(record: MembershipRecord, successor: VerifiedNextToken) -> None:
     """Raise PromiseBroken if this module has promised to install another token."""
-    if get_promised_hash(record) not in {None, successor.hash}:
+    if get_promised_token_hash(record) not in {None, successor.hash}:
         raise PromiseBroken("the module has promised to install another token")
 
 
-def select_sealing_key(state_store: StateStore, successor: VerifiedSuccessorToken) -> RecipientKey | None:
+def select_sealing_key(state_store: StateStore, successor: VerifiedNextToken) -> RecipientKey | None:
     """Return the private key with which this module can decrypt the domain keys in a domain token.
 
     Returns None if the token does not list this module. Raises OfferMissing if the module does not have that key.
@@ -170,7 +170,7 @@ def select_sealing_key(state_store: StateStore, successor: VerifiedSuccessorToke
     raise OfferMissing("the token is sealed to a key that this module does not have")
 
 
-def _find_own_promise(state_store: StateStore, record: MembershipRecord) -> bytes:
+def _find_own_install_promise(state_store: StateStore, record: MembershipRecord) -> bytes:
     for encoded in record.promises:
         if promise.CODEC.decode(encoded).member == state_store.identity.id:
             return encoded
@@ -178,12 +178,12 @@ def _find_own_promise(state_store: StateStore, record: MembershipRecord) -> byte
 
 
 def _reject_if_abandoned(record: MembershipRecord, token_hash: bytes) -> None:
-    if token_hash in record.abandoned or _find_releases(record, token_hash):
+    if token_hash in record.abandoned or _find_abandon_confirmations(record, token_hash):
         raise Abandoned("the module has released the token, or has proof that it is abandoned")
 
 
-def _find_releases(record: MembershipRecord, token_hash: bytes) -> list[PromiseReleaseStatement]:
-    releases: Iterable[PromiseReleaseStatement] = map(release.CODEC.decode, record.releases)
+def _find_abandon_confirmations(record: MembershipRecord, token_hash: bytes) -> list[AbandonConfirmation]:
+    releases: Iterable[AbandonConfirmation] = map(release.CODEC.decode, record.releases)
     return [release for release in releases if release.abandonment.successor == token_hash]
 
 
@@ -194,7 +194,7 @@ def _clear_abandoned_promise(
 
     Raises PromiseBroken if the module is still bound by a promise.
     """
-    before = get_promised_hash(record)
+    before = get_promised_token_hash(record)
     if abandonment_proof is not None:
         abandoned = require_abandoned(current.state, current.hash, abandonment_proof)
         record = _replace(record, abandoned=tuple(sorted({*record.abandoned, abandoned})))
@@ -206,8 +206,8 @@ def _clear_abandoned_promise(
     return record
 
 
-def _require_retirement_period(
-    record: MembershipRecord, current: InstalledDomain, successor: VerifiedSuccessorToken, now: int
+def _require_retirement_period_elapsed(
+    record: MembershipRecord, current: InstalledDomain, successor: VerifiedNextToken, now: int
 ) -> None:
     change = successor.request.change
     if not isinstance(change, DropDomainKey):
@@ -219,7 +219,7 @@ def _require_retirement_period(
         raise TooEarly("the domain key has not been retired here for the time that the domain requires")
 
 
-def _require_domain_keys_decryptable(state_store: StateStore, successor: VerifiedSuccessorToken) -> None:
+def _require_domain_keys_decryptable(state_store: StateStore, successor: VerifiedNextToken) -> None:
     key, identity = select_sealing_key(state_store, successor), state_store.identity
     if key is not None:
         wipe_all(open_domain_keys(successor, identity.id, key, device=identity.device).values())

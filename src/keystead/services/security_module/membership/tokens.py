@@ -22,14 +22,14 @@ from keystead.core.domain import change_request, domain_token, succession
 from keystead.core.domain.change_request import AddDomainKey
 from keystead.core.domain.changes import derive_domain_key_id
 from keystead.core.domain.domain_token import (
-    RANDOM_KEY_BYTES,
+    TOKEN_ENCRYPTION_KEY_BYTES,
     DomainToken,
     MemberWrappedKey,
     SealedDomainKey,
     TokenBody,
 )
 from keystead.core.domain.state import DEVICE_KEY_BYTES, DomainState, Member
-from keystead.core.domain.succession import VerifiedSuccessorToken
+from keystead.core.domain.succession import VerifiedNextToken
 from keystead.core.ports import Randomness
 from keystead.errors import FormatError, NoDomain, NotAMember, NotExportable
 from keystead.identifiers import DomainId, DomainKeyId, ModuleId
@@ -39,7 +39,7 @@ from keystead.primitives.labels import Label
 from keystead.primitives.opening import open_key
 from keystead.primitives.sealing import NONCE_BYTES, LongTermKey, as_derivation_key, derive, seal
 from keystead.primitives.secret import Secret
-from keystead.primitives.wrapping import wrap_for_device
+from keystead.primitives.wrapping import wrap_key_for_hsm
 from keystead.services.security_module.device import Hsm, HsmKeyHandle
 from keystead.services.security_module.state.store import ModuleIdentity
 
@@ -59,7 +59,7 @@ class InstalledDomain(msgspec.Struct, frozen=True):
 
 
 def open_domain_keys(
-    successor: VerifiedSuccessorToken,
+    successor: VerifiedNextToken,
     module: ModuleId,
     sealing: RecipientKey,
     imported_random_key: bytes = b"",
@@ -74,9 +74,9 @@ def open_domain_keys(
     """
     state = successor.state
     opened: dict[DomainKeyId, LongTermKey] = {}
-    with open_package(successor.body, module, sealing, imported_random_key) as package:
+    with decrypt_member_secrets(successor.body, module, sealing, imported_random_key) as package:
         if device is None:
-            _check_size(package, RANDOM_KEY_BYTES)
+            _check_size(package, TOKEN_ENCRYPTION_KEY_BYTES)
             mac = _make_body_mac(derive_mac_key(package))
         else:
             _check_size(package, _MAC_KEY_BYTES + DEVICE_KEY_BYTES * len(state.domain_keys))
@@ -108,13 +108,17 @@ def wipe_all(keys: Iterable[LongTermKey]) -> None:
         key.wipe()
 
 
-def open_package(body: TokenBody, module: ModuleId, sealing: RecipientKey, imported_random_key: bytes) -> Secret:
+def decrypt_member_secrets(
+    body: TokenBody, module: ModuleId, sealing: RecipientKey, imported_random_key: bytes
+) -> Secret:
     """Decrypt the secrets that a domain token holds for this module, which unlock the domain keys.
 
     Raises NotAMember, SealError.
     """
-    package = imported_random_key or _find_package(body.packages, module)
-    return sealing.open(domain_token.build_package_info(body.state.domain_id, body.state.version, module), package)
+    package = imported_random_key or _find_encrypted_member_secrets(body.packages, module)
+    return sealing.open(
+        domain_token.build_key_wrapping_hpke_info(body.state.domain_id, body.state.version, module), package
+    )
 
 
 def _check_size(package: Secret, size: int) -> None:
@@ -146,7 +150,7 @@ def compute_commitment(key: LongTermKey, domain: DomainId, key_id: DomainKeyId) 
     return bytes(out)
 
 
-def _find_package(packages: tuple[MemberWrappedKey, ...], module: ModuleId) -> bytes:
+def _find_encrypted_member_secrets(packages: tuple[MemberWrappedKey, ...], module: ModuleId) -> bytes:
     for package in packages:
         if package.member == module:
             return package.sealed_random_key
@@ -173,10 +177,10 @@ def issue_token(
     """Build the domain token for an approved change request, without installing it.
 
     The new token is verified like a received one. Raises NotExportable if this module cannot give the domain keys to
-    every recipient, and DeviceUnavailable. Errors of ``succession.verify_request`` and ``succession.verify_successor``
+    every recipient, and DeviceUnavailable. Errors of ``succession.verify_request`` and ``succession.verify_next_token``
     pass through.
     """
-    approved = change_request.APPROVED_CODEC.decode(encoded_request)
+    approved = change_request.APPROVED_REQUEST_CODEC.decode(encoded_request)
     # The quorum check stops a caller from having the domain keys sealed to a member of their own choice.
     request = succession.verify_request(predecessor, predecessor_hash, approved, now)
     keys = dict(domain_keys)
@@ -193,7 +197,10 @@ def issue_token(
         if any(entry.id not in keys for entry in state.domain_keys):
             raise NoDomain("the module does not hold all domain keys")
         recipients = domain_token.list_recipients(state, request.change)
-        with Secret.random(RANDOM_KEY_BYTES, randomness) as random_key, derive_mac_key(random_key) as body_mac_key:
+        with (
+            Secret.random(TOKEN_ENCRYPTION_KEY_BYTES, randomness) as random_key,
+            derive_mac_key(random_key) as body_mac_key,
+        ):
             body = domain_token.BODY_CODEC.encode(
                 TokenBody(
                     predecessor_hash,
@@ -203,7 +210,7 @@ def issue_token(
                     _seal_domain_keys(state, keys, recipients, random_key, randomness),
                     tuple(
                         MemberWrappedKey(
-                            member.id, _seal_package(state, member, keys, identity, random_key, body_mac_key)
+                            member.id, _encrypt_member_secrets(state, member, keys, identity, random_key, body_mac_key)
                         )
                         for member in recipients
                     ),
@@ -215,7 +222,7 @@ def issue_token(
             added.wipe()
     signature = identity.signing.sign(Label.DOMAIN_TOKEN, domain_token.build_signed_content(body, mac))
     encoded = domain_token.CODEC.encode(DomainToken(body, mac, signature))
-    return succession.verify_successor(predecessor, predecessor_hash, encoded, now).encoded
+    return succession.verify_next_token(predecessor, predecessor_hash, encoded, now).encoded
 
 
 def _seal_domain_keys(
@@ -229,7 +236,7 @@ def _seal_domain_keys(
 
     If every recipient keeps its domain keys in an HSM, the entries contain no ciphertext.
     """
-    if all(member.device_key for member in recipients):
+    if all(member.hsm_rsa_modulus for member in recipients):
         return tuple([SealedDomainKey(entry.id, bytes(NONCE_BYTES), b"") for entry in state.domain_keys])
     sealed = []
     for entry in state.domain_keys:
@@ -243,7 +250,9 @@ def _seal_domain_keys(
     return tuple(sealed)
 
 
-def hand_over_package(installed: InstalledDomain, member: Member, package: Secret, identity: ModuleIdentity) -> bytes:
+def encrypt_secrets_for_new_member(
+    installed: InstalledDomain, member: Member, package: Secret, identity: ModuleIdentity
+) -> bytes:
     """Encrypt the secrets that unlock the domain keys for a new member.
 
     The domain token that adds a member contains no secrets for it. ``package`` is this module's own decrypted copy of
@@ -251,13 +260,13 @@ def hand_over_package(installed: InstalledDomain, member: Member, package: Secre
     """
     if identity.device is None:
         with derive_mac_key(package) as body_mac_key:
-            return _seal_package(installed.state, member, installed.keys, identity, package, body_mac_key)
+            return _encrypt_member_secrets(installed.state, member, installed.keys, identity, package, body_mac_key)
     with Secret.zeros(_MAC_KEY_BYTES) as body_mac_key:
         body_mac_key.view[:] = package.view[:_MAC_KEY_BYTES]
-        return _seal_package(installed.state, member, installed.keys, identity, None, body_mac_key)
+        return _encrypt_member_secrets(installed.state, member, installed.keys, identity, None, body_mac_key)
 
 
-def _seal_package(
+def _encrypt_member_secrets(
     state: DomainState,
     member: Member,
     keys: Mapping[DomainKeyId, LongTermKey],
@@ -266,21 +275,21 @@ def _seal_package(
     body_mac_key: Secret,
 ) -> bytes:
     """Encrypt, for one member, the secrets that it needs to decrypt the domain keys."""
-    info = domain_token.build_package_info(state.domain_id, state.version, member.id)
-    if not member.device_key:
+    info = domain_token.build_key_wrapping_hpke_info(state.domain_id, state.version, member.id)
+    if not member.hsm_rsa_modulus:
         if random_key is None:
             raise _build_not_exportable_error()
-        return seal_to(member.hybrid_key, info, random_key.view)
+        return seal_to(member.hpke_public_key, info, random_key.view)
     wrapped = [_wrap_for_member_device(keys[DomainKeyId(entry.id)], member, identity) for entry in state.domain_keys]
     with Secret.zeros(_MAC_KEY_BYTES + DEVICE_KEY_BYTES * len(wrapped)) as content:
         content.view[:_MAC_KEY_BYTES] = body_mac_key.view
         content.view[_MAC_KEY_BYTES:] = b"".join(wrapped)
-        return seal_to(member.hybrid_key, info, content.view)
+        return seal_to(member.hpke_public_key, info, content.view)
 
 
 def _wrap_for_member_device(key: LongTermKey, member: Member, identity: ModuleIdentity) -> bytes:
     if isinstance(key, Secret):
-        return wrap_for_device(member.device_key, key.view)
+        return wrap_key_for_hsm(member.hsm_rsa_modulus, key.view)
     if identity.device is None or not isinstance(key, HsmKeyHandle):
         raise _build_not_exportable_error()
     return identity.device.wrap(key, member.id)

@@ -91,7 +91,7 @@ def _collect_keys_and_contexts(
     opened: ItemWithKeys | WorkItemResult, outcome: WorkItemResult, body: bytes, index: _KeyIndex
 ) -> tuple[tuple[int, ...], tuple[Mapping[str, str], ...]]:
     """Return the indexes of the keys that a request used or created, and the used keys' encryption contexts."""
-    named = _get_named_keys(opened, outcome.code) if isinstance(opened, ItemWithKeys) else ()
+    named = _get_keys_named_in_request(opened, outcome.code) if isinstance(opened, ItemWithKeys) else ()
     indexes = [index.add_key(key) for key in named]
     contexts = [_get_encryption_context(opened, number, body) for number in range(len(named))]  # type: ignore[arg-type]  # has keys
     if outcome.change is not None:
@@ -110,7 +110,7 @@ def _get_encryption_context(opened: ItemWithKeys, key_index: int, body: bytes) -
     )
 
 
-def _get_named_keys(opened: ItemWithKeys, code: str) -> tuple[VerifiedKeyRecord, ...]:
+def _get_keys_named_in_request(opened: ItemWithKeys, code: str) -> tuple[VerifiedKeyRecord, ...]:
     """Return the keys that the request names, but not the keys of a listing.
 
     The keys of a successful request are already verified. Those of a failed request are verified here, because a front

@@ -31,8 +31,8 @@ from keystead.core.protocols.module_session.work import (
     EncodedWorkItem,
     ResponseFrame,
     WorkItemResult,
-    decode_work,
-    encode_outcomes,
+    decode_request_frame,
+    encode_response_frame,
 )
 from keystead.errors import (
     DeviceUnavailable,
@@ -50,7 +50,7 @@ from keystead.primitives.secret import wipe
 from keystead.services.security_module.event_log import EventLog
 from keystead.services.security_module.requests.audit_trail import build_audit_block
 from keystead.services.security_module.requests.forwarded import ForwardedChangeQueue
-from keystead.services.security_module.requests.records import FrameKeyRecords, OpenedKeyCache, RollbackGuard
+from keystead.services.security_module.requests.records import DecryptedKeyRecordCache, FrameKeyRecords, RollbackGuard
 from keystead.services.security_module.requests.sessions import SessionManager
 from keystead.services.security_module.requests.stages import (
     DecodedItem,
@@ -141,7 +141,7 @@ class RequestExecutor:
         self._throttle = EvaluationThrottle()
         self._authorizer = PolicyAuthorizer(throttle=self._throttle)
         self._dependencies = RequestDependencies(vault, self._authorizer, peers)
-        self._cache = OpenedKeyCache(vault)
+        self._cache = DecryptedKeyRecordCache(vault)
         self._rollback_guard = RollbackGuard()
         self._record = record
         self.forwarded_changes = ForwardedChangeQueue()
@@ -169,7 +169,7 @@ class RequestExecutor:
         self._domain = domain
         self._cache.clear()
 
-    def require_newest(self, metadata: KeyMetadata, now: int) -> None:
+    def require_newest_key_record(self, metadata: KeyMetadata, now: int) -> None:
         """Raise RecordError if the module has seen a newer state of the key."""
         try:
             self._rollback_guard.check(metadata, now)
@@ -182,23 +182,26 @@ class RequestExecutor:
         Raises FormatError; NotWrittenDown if the audit trail cannot be written; and DeviceUnavailable or NotInDevice if
         another module has to execute the frame. After an error, no request of the frame gets a response.
         """
-        work = decode_work(content)
+        work = decode_request_frame(content)
         self.request_count += len(work.items)
-        vouchers = [self._open_voucher(token, now) for token in work.vouchers]
+        vouchers = [self._open_authentication_session(token, now) for token in work.vouchers]
         records = FrameKeyRecords(work.records, self._cache, self._rollback_guard, self._throttle, now)
         # A frame with records but no requests is how a front end announces the changes that it has committed.
         if not work.items:
-            records.track_committed()
+            records.track_committed_records()
 
-        def failed(index: int, error: Exception) -> WorkItemResult:
+        def build_error_outcome(index: int, error: Exception) -> WorkItemResult:
             return self._convert_error_to_outcome(work.items[index], error)
 
         verified = run_stage(
-            lambda item: verify_item(item, vouchers[item.voucher], audience, now), work.items, WorkItemResult, failed
+            lambda item: verify_item(item, vouchers[item.voucher], audience, now),
+            work.items,
+            WorkItemResult,
+            build_error_outcome,
         )
-        decoded = run_stage(decode_item, verified, WorkItemResult, failed)
+        decoded = run_stage(decode_item, verified, WorkItemResult, build_error_outcome)
         self._count_operations(decoded)
-        with_keys = run_stage(lambda item: load_keys(item, records), decoded, WorkItemResult, failed)
+        with_keys = run_stage(lambda item: load_keys(item, records), decoded, WorkItemResult, build_error_outcome)
         batches: list[tuple[ItemWithKeys, tuple[BatchAuditGroup, ...]]] = []
         is_time_up = _BatchTimeBudget(self._clock).is_exhausted
         executed: list[WorkItemResult] = []
@@ -208,14 +211,14 @@ class RequestExecutor:
             return executed[-1]
 
         try:
-            outcomes = run_stage(execute, with_keys, WorkItemResult, failed)
+            outcomes = run_stage(execute, with_keys, WorkItemResult, build_error_outcome)
             self._log_refusals()
             # Record before responding, so that not even a compromised front end can use a key without a trace (M25).
             block = build_audit_block(verified, with_keys, outcomes, batches, now)
             if block is not None:
                 self._record(block)
             self._queue_forwarded_changes(with_keys, outcomes)
-            return encode_outcomes(ResponseFrame(tuple(outcomes)))
+            return encode_response_frame(ResponseFrame(tuple(outcomes)))
         finally:
             for outcome in executed:
                 if type(outcome.body) is bytearray:
@@ -248,9 +251,9 @@ class RequestExecutor:
             self._event_log.log("items refused", level="warning", kind=kind, reason=reason, count=count)
         self._unlogged_refusals.clear()
 
-    def _open_voucher(self, token: bytes, now: int) -> Mac | Refusal:
+    def _open_authentication_session(self, token: bytes, now: int) -> Mac | Refusal:
         try:
-            return self._sessions.open_voucher(token, now)
+            return self._sessions.open_authentication_session(token, now)
         except Refusal as refusal:
             return refusal
 

@@ -26,7 +26,7 @@ ROLLBACK_GRACE_MS: Final = 10_000
 
 A front end caches records for one second, retries for two, and may have to wait for a custom key store.
 """
-UNCONFIRMED_CHANGE_WINDOW_MS: Final = 15 * 60_000
+UNCOMMITTED_CHANGE_WINDOW_MS: Final = 15 * 60_000
 """How long after a change a front end may still read it from a database server that never commits it.
 
 A primary that is cut off from its standbys shows such changes until it is demoted.
@@ -36,7 +36,7 @@ MAX_CACHED_BYTES: Final = 8 * 1024 * 1024
 """Limit of the cache's size, so that customers with long policies and tags cannot fill the module's memory."""
 MAX_KEYS_PER_REQUEST: Final = 2
 """Number of keys that a request can name. A request with more records is a page of a listing."""
-RECORD_DECRYPTION_COST_STEPS: Final = 32
+THROTTLE_COST_PER_DECRYPTED_RECORD: Final = 32
 """Cost of decrypting one key record for a listing, in the units of the throttling budget (``core.policy.budget``)."""
 
 
@@ -62,7 +62,7 @@ class RollbackGuard:
         """
         newest_seen = self._generations.get(metadata.key_id)
         if newest_seen is None or metadata.generation > newest_seen[0]:
-            if not is_committed and now - _estimate_change_time(metadata) < UNCONFIRMED_CHANGE_WINDOW_MS:
+            if not is_committed and now - _estimate_change_time(metadata) < UNCOMMITTED_CHANGE_WINDOW_MS:
                 return
             newest_seen = self._generations[metadata.key_id] = metadata.generation, now
         self._generations.move_to_end(metadata.key_id)
@@ -92,7 +92,7 @@ def _estimate_change_time(metadata: KeyMetadata) -> int:
     )
 
 
-class OpenedKeyCache:
+class DecryptedKeyRecordCache:
     """Caches decrypted metadata records by their ciphertext. They contain no key material.
 
     A cached key is returned only if the record's key tokens (encrypted material) and attachments (such as policy and
@@ -136,7 +136,7 @@ class FrameKeyRecords:
     def __init__(
         self,
         records: tuple[KeyRecord, ...],
-        cache: OpenedKeyCache,
+        cache: DecryptedKeyRecordCache,
         rollback_guard: RollbackGuard,
         throttle: EvaluationThrottle,
         now: int,
@@ -158,7 +158,9 @@ class FrameKeyRecords:
         # Stops one account from monopolizing the module with long listings (L12).
         if len(indexes) > MAX_KEYS_PER_REQUEST:
             uncached = sum(self._records[index] not in self._cache for index in indexes)
-            self._throttle.run(account, self._now, lambda budget: budget.spend(RECORD_DECRYPTION_COST_STEPS * uncached))
+            self._throttle.run(
+                account, self._now, lambda budget: budget.spend(THROTTLE_COST_PER_DECRYPTED_RECORD * uncached)
+            )
         return tuple([self.open_key(index) for index in indexes])
 
     def open_page(self, indexes: tuple[int, ...]) -> tuple[VerifiedKeyRecord, ...]:
@@ -173,7 +175,7 @@ class FrameKeyRecords:
                 self._rollback_guard.check(key.metadata, self._now)
         return keys
 
-    def track_committed(self) -> None:
+    def track_committed_records(self) -> None:
         """Record the generations (change counters) of key records that a front end reports as committed."""
         for record in self._records:
             with suppress(ServiceError, RecordError):  # outdated, or does not decrypt

@@ -5,7 +5,7 @@ from msgspec.structs import replace
 
 from keystead.core.keys.metadata import encode_metadata
 from keystead.core.keys.next_state import build_token_digest_fields
-from keystead.core.keys.record import KeyChange, KeyRecord, TokenChange, VerifiedKeyRecord
+from keystead.core.keys.record import KeyChange, KeyRecord, KeyTokenChange, VerifiedKeyRecord
 from keystead.core.ports import Buffer
 from keystead.core.protocols.module_session.rewrapping import (
     RewrappedKey,
@@ -90,7 +90,7 @@ class _RewrappedTokens(msgspec.Struct, frozen=True, gc=False):
     """A key whose material has been re-encrypted, but whose metadata record has not yet."""
 
     key: VerifiedKeyRecord
-    tokens: tuple[TokenChange, ...]
+    tokens: tuple[KeyTokenChange, ...]
     left_behind: bool
 
 

@@ -111,7 +111,7 @@ class SessionManager:
                 self._cache_session(token, opened, now)
         return opened
 
-    def open_voucher(self, token: bytes, now: int) -> Mac:
+    def open_authentication_session(self, token: bytes, now: int) -> Mac:
         """Decrypt an authentication service's session token, and return the MAC that verifies its proofs of requests.
 
         Raises UnknownVoucher unless the session is valid and the domain lists its operator with the VOUCH permission.

@@ -13,15 +13,15 @@ from keystead.core.domain.state import DomainState
 from keystead.core.keys.record import VerifiedKeyRecord
 from keystead.core.keys.vault import Vault
 from keystead.core.operations.context import (
-    WHOLE_BATCH_SLICE,
+    UNLIMITED_TIME_SLICE,
     Authorizer,
-    BatchSlice,
+    BatchTimeSlice,
     EventPermitIssuer,
     OperationContext,
     OperationResult,
 )
 from keystead.core.operations.key_store_port import CustomKeyStoreClient
-from keystead.core.operations.kmip import require_matching_service
+from keystead.core.operations.kmip import check_authentication_method
 from keystead.core.operations.lookup import AliasesPage, KeysPage, RetirableGrantsPage, SearchPage
 from keystead.core.operations.operation import Operation, perform_operation
 from keystead.core.operations.recipients import RecipientVerifier
@@ -93,7 +93,7 @@ def decode_item(verified: VerifiedItem) -> DecodedItem:
     # The operation's name comes from the authentication service's proof, and the module parses the signed body itself.
     # Nothing that the front end has parsed is trusted (M4).
     operation = find_operation(claims.action)
-    require_matching_service(claims)
+    check_authentication_method(claims)
     request = operation.apply_default_key(decode_request(operation.name, verified.item.body), claims)
     if claims.is_forwarded:
         request = _bind_contexts_to_service(request)
@@ -223,9 +223,9 @@ def execute_item(
     A batch is executed only as far as time allows. Raises ServiceError, RecordError, ProofReplayed and
     KeyStoreRequired, and FormatError for a batch that is already finished.
     """
-    part = WHOLE_BATCH_SLICE
+    part = UNLIMITED_TIME_SLICE
     if opened.operation.name in BATCH_OPERATIONS:
-        part = BatchSlice(
+        part = BatchTimeSlice(
             read_batch_progress(opened.key_store_responses, opened.operation.size(opened.request)), is_time_up
         )
     peers = dependencies.peers

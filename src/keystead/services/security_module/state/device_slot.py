@@ -10,7 +10,7 @@ from keystead.errors import DeviceUnavailable
 from keystead.services.security_module.device import Hsm, HsmKeyHandle
 
 
-class DeviceRootSlot:
+class DeviceRootSecretStorage:
     """Stores the module's root secrets in an HSM, as one key for each generation."""
 
     kind = RootSecretStorageKind.PKCS11

@@ -20,9 +20,9 @@ from keystead.errors import FormatError, PeerUnavailable, Refusal
 from keystead.primitives.hpke import RecipientKey, seal_to
 from keystead.primitives.secret import Secret
 from keystead.services.security_module.event_log import EventLog
-from keystead.services.security_module.state.memory_slot import MemoryRootSlot
+from keystead.services.security_module.state.memory_slot import MemoryRootSecretStorage
 
-MAX_ESCROWED_MODULES: Final = 256
+MAX_MODULES_WITH_STORED_SECRETS: Final = 256
 """Maximum number of other modules whose root secrets one module holds."""
 DISCOVERY_INTERVAL_SECONDS: Final = 0.25
 """Interval between searches for the sockets of other modules."""
@@ -46,7 +46,7 @@ class RootSecretEscrow:
         """
         before = self._secrets.get(slot)
         # Stops a client from exhausting the module's locked memory.
-        if before is None and len(self._secrets) >= MAX_ESCROWED_MODULES:
+        if before is None and len(self._secrets) >= MAX_MODULES_WITH_STORED_SECRETS:
             raise FormatError("this module already holds the root secrets of the maximum number of other modules")
         self._secrets[slot] = content
         if before is not None:
@@ -110,7 +110,7 @@ class EscrowConnection(ChannelHandler):
 class EscrowClient(ChannelHandler):
     """The module's connection to one escrow: another module that holds a copy of this module's root secrets."""
 
-    def __init__(self, slot: MemoryRootSlot, escrow: str, randomness: Randomness, event_log: EventLog) -> None:
+    def __init__(self, slot: MemoryRootSecretStorage, escrow: str, randomness: Randomness, event_log: EventLog) -> None:
         """Keep a copy of the root secrets in ``slot`` with the module at the address ``escrow``."""
         self._slot = slot
         self._escrow = escrow
@@ -134,7 +134,7 @@ class EscrowClient(ChannelHandler):
     def on_channel_open(self, channel: Channel) -> None:
         """Wait for the other module's public key, and assume that it still holds secrets from an earlier connection."""
         self._channel = channel
-        self._slot.set_revision(self._escrow)
+        self._slot.set_escrowed_revision(self._escrow)
 
     def on_channel_message(self, message: Buffer) -> None:
         """Process the other module's response: its next public key, or the root secrets that were requested.
@@ -154,14 +154,14 @@ class EscrowClient(ChannelHandler):
             return
         if self._confirmed_revision >= 0:
             self._log_once("root secret kept")
-            self._slot.set_revision(self._escrow, self._confirmed_revision)
+            self._slot.set_escrowed_revision(self._escrow, self._confirmed_revision)
         self.synchronize()
 
     def on_channel_close(self) -> None:
         """Record that it is no longer known which root secrets the other module holds; it may still be running."""
         if self._channel is not None:
             self._channel = None
-            self._slot.set_revision(self._escrow)
+            self._slot.set_escrowed_revision(self._escrow)
 
     def close(self) -> None:
         """Close the connection and ignore later messages."""
@@ -174,7 +174,7 @@ class EscrowClient(ChannelHandler):
         slot, channel = self._slot, self._channel
         if channel is None or not self._key:
             return
-        if not slot.is_unsealed:
+        if not slot.has_current_secret:
             if not self._has_requested:
                 self._has_requested, self._own_key = True, RecipientKey.generate(self._randomness)
                 channel.send(
@@ -194,7 +194,7 @@ class EscrowClient(ChannelHandler):
             if response.sealed:
                 with key.open(root_escrow.build_sealing_info(self._slot.name), response.sealed) as content:
                     self._slot.restore(content)
-        if not self._slot.is_unsealed:
+        if not self._slot.has_current_secret:
             self._log_once("root secret not kept")
 
     def _log_once(self, event: str) -> None:
@@ -209,7 +209,7 @@ class EscrowClients:
 
     def __init__(
         self,
-        slot: MemoryRootSlot,
+        slot: MemoryRootSecretStorage,
         network: Network,
         escrows: Callable[[], Collection[str]],
         randomness: Randomness,
@@ -248,7 +248,7 @@ class EscrowClients:
             address for address in addresses if address not in self._clients or not self._clients[address].is_open
         ]
         for escrow in missing:  # until it responds, each of them may hold a destroyed secret
-            self._slot.set_revision(escrow)
+            self._slot.set_escrowed_revision(escrow)
         for escrow in missing:
             await self._connect(escrow)
 

@@ -20,7 +20,7 @@ _ROOT_SECRET_ENTRY_BYTES: Final = GENERATION_BYTES + ROOT_SECRET_BYTES
 _UNKNOWN_REVISION: Final = -1
 
 
-class MemoryRootSlot:
+class MemoryRootSecretStorage:
     """The module's own copy of its root secrets, and which other module holds which revision of them.
 
     Owned by the event loop.
@@ -53,14 +53,14 @@ class MemoryRootSlot:
             self._generate_next_secret()
 
     @property
-    def is_unsealed(self) -> bool:
+    def has_current_secret(self) -> bool:
         """Whether the root secret that decrypts the module's file is available."""
         return self._current_generation == 0 or self._current_generation in self._secrets
 
     @property
     def is_ready(self) -> bool:
         """Whether the module can start. A new module must first have its root secret held by another module."""
-        return self.is_unsealed and (self._current_generation > 0 or self._in_escrow)
+        return self.has_current_secret and (self._current_generation > 0 or self._is_held_by_another_module)
 
     @property
     def is_erasure_complete(self) -> bool:
@@ -78,7 +78,7 @@ class MemoryRootSlot:
     def create_next_secret(self, after: int) -> Secret:
         """Switch to the next root secret and return it; raises NoKeeper unless another module holds a copy."""
         # A file sealed under a secret that no other module holds would be lost at the next restart.
-        if not self._in_escrow:
+        if not self._is_held_by_another_module:
             raise NoKeeper("no other module of this host holds the next root secret yet")
         self._current_generation = after + 1
         self._generate_next_secret()
@@ -112,11 +112,11 @@ class MemoryRootSlot:
         for start in range(0, len(content) - _ROOT_SECRET_ENTRY_BYTES + 1, _ROOT_SECRET_ENTRY_BYTES):
             generation = int.from_bytes(content.view[start : start + GENERATION_BYTES], "big")
             secret = Secret.from_buffer(content.view[start + GENERATION_BYTES : start + _ROOT_SECRET_ENTRY_BYTES])
-            if generation == self._current_generation and not self.is_unsealed and self._opens_file(secret):
+            if generation == self._current_generation and not self.has_current_secret and self._opens_file(secret):
                 self._secrets[generation] = secret
                 self._generate_next_secret()
 
-    def set_revision(self, escrow: str, revision: int = _UNKNOWN_REVISION) -> None:
+    def set_escrowed_revision(self, escrow: str, revision: int = _UNKNOWN_REVISION) -> None:
         """Record which revision of the root secrets another module (an escrow) holds.
 
         If that is unknown, the escrow may hold any secret that it ever received.
@@ -129,7 +129,7 @@ class MemoryRootSlot:
         self._escrows.pop(escrow, None)
 
     @property
-    def _in_escrow(self) -> bool:
+    def _is_held_by_another_module(self) -> bool:
         return self.revision in self._escrows.values()
 
     def _generate_next_secret(self) -> None:

@@ -18,7 +18,7 @@ from keystead.primitives.labels import Label
 from keystead.primitives.opening import open_key
 from keystead.primitives.sealing import NONCE_BYTES, LongTermKey, as_derivation_key, seal
 from keystead.primitives.secret import Secret
-from keystead.services.security_module.state.root_slot import GENERATION_BYTES, RootSlot
+from keystead.services.security_module.state.root_slot import GENERATION_BYTES, RootSecretStorage
 
 FILE_NAME: Final = "module.sealed"
 _FORMAT_BYTE: Final = b"\x01"
@@ -67,7 +67,7 @@ class ModuleFile:
     After startup, only one generation of the root secret exists.
     """
 
-    def __init__(self, slot: RootSlot, disk: Disk, randomness: Randomness) -> None:
+    def __init__(self, slot: RootSecretStorage, disk: Disk, randomness: Randomness) -> None:
         """Select the file's root secret; raises OperatorError if it is missing."""
         self._slot = slot
         self._disk = disk
@@ -107,11 +107,11 @@ class ModuleFile:
         """Replace the content durably. If this raises NotKept or DeviceUnavailable, nothing has changed."""
         if self._root is None:
             self._destroy_stale_root_secrets()
-            self.renew(content)
+            self.save_under_new_root_secret(content)
         else:
             self._write(content, self._generation, self._root)
 
-    def renew(self, content: Buffer) -> None:
+    def save_under_new_root_secret(self, content: Buffer) -> None:
         """Write the file under a new root secret (its encryption key), and destroy the previous secret.
 
         If this raises NotKept, NoKeeper or DeviceUnavailable, nothing has changed.

@@ -27,7 +27,7 @@ _CIPHERTEXT_OFFSET: Final = _HEADER_BYTES + NONCE_BYTES
 _PASSPHRASE_FILE_BYTES: Final = _CIPHERTEXT_OFFSET + ROOT_SECRET_BYTES + OVERHEAD_BYTES
 
 
-class RootSlot(Protocol):
+class RootSecretStorage(Protocol):
     """Stores the root secret that encrypts a module's file. Successive secrets are numbered by generation."""
 
     kind: RootSecretStorageKind
@@ -57,7 +57,7 @@ class RootSlot(Protocol):
         """Destroy the root secret with this generation number. If it was the newest, the previous one is used again."""
 
 
-class FileRootSlot:
+class FileRootSecretStorage:
     """Stores secrets in files that only the module's user can read.
 
     An old image of the disk still contains destroyed secrets.
@@ -75,7 +75,7 @@ class FileRootSlot:
     def load_secrets(self) -> Mapping[int, Secret]:
         """Return the root secrets by generation number, and finish deleting any file whose deletion was interrupted."""
         found = {}
-        for _, content in read_slot_files(self._disk, _FILE_PREFIX):
+        for _, content in read_root_secret_files(self._disk, _FILE_PREFIX):
             if len(content) != GENERATION_BYTES + ROOT_SECRET_BYTES:
                 raise OperatorError(
                     "the file with the module's root secret is damaged", "restore the module's directory from a backup"
@@ -90,24 +90,24 @@ class FileRootSlot:
         generation = after + 1
         secret = Secret.random(ROOT_SECRET_BYTES, self._randomness)
         self._disk.write(
-            get_slot_file_name(_FILE_PREFIX, generation),
+            get_root_secret_file_name(_FILE_PREFIX, generation),
             generation.to_bytes(GENERATION_BYTES, "big") + bytes(secret.view),
         )
         return secret
 
     def destroy(self, generation: int) -> None:
         """Overwrite and remove the file of the root secret with this generation number."""
-        self._disk.remove(get_slot_file_name(_FILE_PREFIX, generation))
+        self._disk.remove(get_root_secret_file_name(_FILE_PREFIX, generation))
 
 
-def get_slot_file_name(name: str, generation: int) -> str:
+def get_root_secret_file_name(name: str, generation: int) -> str:
     """Return the name of the file for the root secret with this generation number. Two names are used alternately."""
     return f"{name}-{generation % 2}"
 
 
-def read_slot_files(disk: Disk, name: str) -> Iterator[tuple[str, bytes]]:
+def read_root_secret_files(disk: Disk, name: str) -> Iterator[tuple[str, bytes]]:
     """Yield the name and content of each root secret file, and remove any whose deletion was interrupted."""
-    for file in (get_slot_file_name(name, 0), get_slot_file_name(name, 1)):
+    for file in (get_root_secret_file_name(name, 0), get_root_secret_file_name(name, 1)):
         content = disk.read(file)
         if content and not any(content):  # a destruction was interrupted after the overwrite
             disk.remove(file)
@@ -115,7 +115,7 @@ def read_slot_files(disk: Disk, name: str) -> Iterator[tuple[str, bytes]]:
             yield file, content
 
 
-class PassphraseRootSlot:
+class PassphraseRootSecretStorage:
     """Stores secrets under a passphrase, for modules that are kept offline.
 
     File: format (1 byte, 1) | generation (8 bytes) | salt (16 bytes) | nonce (16 bytes) | ciphertext, tag, commitment.
@@ -136,7 +136,7 @@ class PassphraseRootSlot:
     def load_secrets(self) -> Mapping[int, Secret]:
         """Return the stored secrets; raises ForbiddenError for a wrong passphrase, OperatorError for a damaged file."""
         found = {}
-        for file, content in read_slot_files(self._disk, _PASSPHRASE_FILE_PREFIX):
+        for file, content in read_root_secret_files(self._disk, _PASSPHRASE_FILE_PREFIX):
             if len(content) != _PASSPHRASE_FILE_BYTES or content[: len(_FORMAT_BYTE)] != _FORMAT_BYTE:
                 raise OperatorError(f"{file} is damaged", "use another copy of the recovery member's files")
             found[int.from_bytes(content[len(_FORMAT_BYTE) : _HEADER_BYTES - SALT_BYTES], "big")] = (
@@ -152,12 +152,12 @@ class PassphraseRootSlot:
         header = _FORMAT_BYTE + generation.to_bytes(GENERATION_BYTES, "big") + salt
         with stretch_passphrase(self._passphrase.view, salt) as key:
             sealed = seal(key.view, Label.PASSPHRASE_SLOT, nonce, secret.view, header)
-        self._disk.write(get_slot_file_name(_PASSPHRASE_FILE_PREFIX, generation), header + nonce + sealed)
+        self._disk.write(get_root_secret_file_name(_PASSPHRASE_FILE_PREFIX, generation), header + nonce + sealed)
         return secret
 
     def destroy(self, generation: int) -> None:
         """Overwrite and remove the file of the root secret with this generation number."""
-        self._disk.remove(get_slot_file_name(_PASSPHRASE_FILE_PREFIX, generation))
+        self._disk.remove(get_root_secret_file_name(_PASSPHRASE_FILE_PREFIX, generation))
 
     def _decrypt_secret(self, content: bytes) -> Secret:
         header, nonce, sealed = (

@@ -23,12 +23,12 @@ from keystead.primitives.secret import Secret
 from keystead.primitives.signatures import IdentityKey
 from keystead.services.security_module.device import Hsm
 from keystead.services.security_module.state.module_file import ModuleFile
-from keystead.services.security_module.state.root_slot import RootSlot
+from keystead.services.security_module.state.root_slot import RootSecretStorage
 
 _SEALING_KEY_OFFSET: Final = signatures.PRIVATE_KEY_BYTES
-_OFFERED_KEY_OFFSET: Final = _SEALING_KEY_OFFSET + hpke.PRIVATE_KEY_BYTES
-_MEMBERSHIP_OFFSET: Final = _OFFERED_KEY_OFFSET + hpke.PRIVATE_KEY_BYTES
-_EMPTY_OFFERED_KEY: Final = bytes(hpke.PRIVATE_KEY_BYTES)
+_PROPOSED_SEALING_KEY_OFFSET: Final = _SEALING_KEY_OFFSET + hpke.PRIVATE_KEY_BYTES
+_MEMBERSHIP_OFFSET: Final = _PROPOSED_SEALING_KEY_OFFSET + hpke.PRIVATE_KEY_BYTES
+_EMPTY_PROPOSED_SEALING_KEY: Final = bytes(hpke.PRIVATE_KEY_BYTES)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -127,7 +127,7 @@ class StateStore:
         self.record = record
         """None while the module belongs to no domain."""
 
-    def require_erasure_complete(self) -> None:
+    def require_old_root_secrets_erased(self) -> None:
         """Raise NotShredded while another process may hold a root secret that was destroyed here."""
         if not self._file.is_erasure_complete:
             raise NotShredded("another module may still hold this module's former root secret: try again in a moment")
@@ -136,11 +136,11 @@ class StateStore:
         """Durably replace the module's record of its domain membership, leaving its keys unchanged."""
         self._write(self.identity, self.offered_key, record)
 
-    def save_offer(self, offered: RecipientKey, record: MembershipRecord) -> None:
+    def save_proposed_sealing_key(self, offered: RecipientKey, record: MembershipRecord) -> None:
         """Store a newly proposed sealing key together with the updated membership record."""
         self._write(self.identity, offered, record)
 
-    def renew(self, sealing: RecipientKey, record: MembershipRecord) -> None:
+    def replace_sealing_key(self, sealing: RecipientKey, record: MembershipRecord) -> None:
         """Replace the module's decryption (sealing) key and the key of its file, and destroy the previous ones.
 
         Old copies of the module's file cannot be opened afterwards. If the root secret cannot be replaced now, this
@@ -163,12 +163,12 @@ class StateStore:
         encoded_record = b"" if record is None else MEMBERSHIP_RECORD_CODEC.encode(record)
         with Secret.zeros(_MEMBERSHIP_OFFSET + len(encoded_record)) as content:
             content.view[:_SEALING_KEY_OFFSET] = identity.signing.get_secret().view
-            content.view[_SEALING_KEY_OFFSET:_OFFERED_KEY_OFFSET] = identity.sealing.get_secret().view
-            content.view[_OFFERED_KEY_OFFSET:_MEMBERSHIP_OFFSET] = (
-                _EMPTY_OFFERED_KEY if offered is None else offered.get_secret().view
+            content.view[_SEALING_KEY_OFFSET:_PROPOSED_SEALING_KEY_OFFSET] = identity.sealing.get_secret().view
+            content.view[_PROPOSED_SEALING_KEY_OFFSET:_MEMBERSHIP_OFFSET] = (
+                _EMPTY_PROPOSED_SEALING_KEY if offered is None else offered.get_secret().view
             )
             content.view[_MEMBERSHIP_OFFSET:] = encoded_record
-            (self._file.renew if renewed else self._file.save)(content.view)
+            (self._file.save_under_new_root_secret if renewed else self._file.save)(content.view)
         self.identity, self.offered_key, self.record = identity, offered, record
 
     def create(self) -> None:
@@ -176,7 +176,7 @@ class StateStore:
         self._write(self.identity, self.offered_key, self.record)
 
 
-def open_state_store(slot: RootSlot, disk: Disk, randomness: Randomness) -> StateStore:
+def open_state_store(slot: RootSecretStorage, disk: Disk, randomness: Randomness) -> StateStore:
     """Open the module's state. At the first start, generate an identity and store it.
 
     Raises OperatorError if the state is damaged or incomplete: a module never replaces a lost identity by itself.
@@ -200,12 +200,16 @@ def open_state_store(slot: RootSlot, disk: Disk, randomness: Randomness) -> Stat
     return state_store
 
 
-def _decode_state(file: ModuleFile, content: Secret, slot: RootSlot) -> StateStore:
+def _decode_state(file: ModuleFile, content: Secret, slot: RootSecretStorage) -> StateStore:
     signing = IdentityKey.from_secret(Secret.from_buffer(content.view[:_SEALING_KEY_OFFSET]))
-    sealing = RecipientKey.from_secret(Secret.from_buffer(content.view[_SEALING_KEY_OFFSET:_OFFERED_KEY_OFFSET]))
+    sealing = RecipientKey.from_secret(
+        Secret.from_buffer(content.view[_SEALING_KEY_OFFSET:_PROPOSED_SEALING_KEY_OFFSET])
+    )
     offered = None
-    if any(content.view[_OFFERED_KEY_OFFSET:_MEMBERSHIP_OFFSET]):
-        offered = RecipientKey.from_secret(Secret.from_buffer(content.view[_OFFERED_KEY_OFFSET:_MEMBERSHIP_OFFSET]))
+    if any(content.view[_PROPOSED_SEALING_KEY_OFFSET:_MEMBERSHIP_OFFSET]):
+        offered = RecipientKey.from_secret(
+            Secret.from_buffer(content.view[_PROPOSED_SEALING_KEY_OFFSET:_MEMBERSHIP_OFFSET])
+        )
     encoded_record = bytes(content.view[_MEMBERSHIP_OFFSET:])
     try:
         record = MEMBERSHIP_RECORD_CODEC.decode(encoded_record) if encoded_record else None

@@ -9,8 +9,8 @@ from collections.abc import Callable
 from typing import Final
 
 from keystead.core.keys.metadata import KeyMetadata
-from keystead.core.keys.record import TokenChange, VerifiedKeyRecord
-from keystead.core.keys.vault import HandoverMaterial, KeyHandoverService
+from keystead.core.keys.record import KeyTokenChange, VerifiedKeyRecord
+from keystead.core.keys.vault import KeyHandoverService, KeyMaterialForOwner
 from keystead.core.ports import Randomness
 from keystead.core.tokens.envelope import SealedContentType
 from keystead.core.tokens.handover import SEALED_KEY_CODEC, SealedKey, SealedKeyVersion
@@ -19,7 +19,11 @@ from keystead.primitives.labels import Label
 from keystead.primitives.opening import open_key
 from keystead.primitives.sealing import NONCE_BYTES, prepare_key, seal
 from keystead.primitives.secret import Secret, wipe
-from keystead.services.security_module.vault.key_tokens import DomainKeySealer, TokenSealer, build_token_binding
+from keystead.services.security_module.vault.key_tokens import (
+    DomainKeySealer,
+    TokenSealer,
+    build_key_token_associated_data,
+)
 
 _HANDOVER_SECRET_BYTES: Final = 32
 
@@ -36,7 +40,7 @@ class HandoverTokenSealer(KeyHandoverService):
         domain_keys: DomainKeySealer,
         randomness: Randomness,
         material: Callable[[VerifiedKeyRecord, int], Secret],
-        token: Callable[[KeyMetadata, int, Secret], TokenChange],
+        token: Callable[[KeyMetadata, int, Secret], KeyTokenChange],
     ) -> None:
         """Use the vault's functions: ``material`` opens a regular key token, and ``token`` seals one."""
         self._outer_layer = TokenSealer(domain_keys, SealedContentType.HANDED_OVER_KEY_TOKEN)
@@ -44,14 +48,14 @@ class HandoverTokenSealer(KeyHandoverService):
         self._open_material = material
         self._seal_usable_token = token
 
-    def begin(self, key: VerifiedKeyRecord) -> HandoverMaterial:
+    def encrypt_material_for_owner(self, key: VerifiedKeyRecord) -> KeyMaterialForOwner:
         """Encrypt a key's material to give it to the key's owner; raises RecordError.
 
         Also returns the key tokens to store, which keep a copy of that ciphertext until the owner confirms receipt.
         """
         tokens, versions = [], []
         for number in _list_version_numbers(key.metadata):
-            binding, nonce = build_token_binding(key.metadata, number), self._randomness.token(NONCE_BYTES)
+            binding, nonce = build_key_token_associated_data(key.metadata, number), self._randomness.token(NONCE_BYTES)
             with (
                 Secret.random(_HANDOVER_SECRET_BYTES, self._randomness) as half,
                 self._open_material(key, number) as material,
@@ -64,7 +68,7 @@ class HandoverTokenSealer(KeyHandoverService):
             finally:
                 wipe(content)
             versions.append(SealedKeyVersion(number, sealed))
-        return HandoverMaterial(_encode_sealed_key(key.metadata, versions), tuple(tokens))
+        return KeyMaterialForOwner(_encode_sealed_key(key.metadata, versions), tuple(tokens))
 
     def recompute_sealed_key(self, key: VerifiedKeyRecord) -> bytes:
         """Return the encrypted material for the owner again; raises RecordError if Keystead has deleted its copy."""
@@ -76,7 +80,7 @@ class HandoverTokenSealer(KeyHandoverService):
                 versions.append(SealedKeyVersion(number, bytes(content.view[_HANDOVER_SECRET_BYTES:])))
         return _encode_sealed_key(key.metadata, versions)
 
-    def discard_sealed_key(self, key: VerifiedKeyRecord) -> tuple[TokenChange, ...]:
+    def discard_sealed_key(self, key: VerifiedKeyRecord) -> tuple[KeyTokenChange, ...]:
         """Delete Keystead's copy of the encrypted material that the owner has received; raises RecordError.
 
         Returns the key tokens to store, which contain only the secret that decrypts the owner's copy.
@@ -87,7 +91,7 @@ class HandoverTokenSealer(KeyHandoverService):
                 tokens.append(self._outer_layer.seal(key.metadata, number, content.view[:_HANDOVER_SECRET_BYTES]))
         return tuple(tokens)
 
-    def restore_key_tokens(self, key: VerifiedKeyRecord, sealed_key: bytes) -> tuple[TokenChange, ...]:
+    def restore_key_tokens(self, key: VerifiedKeyRecord, sealed_key: bytes) -> tuple[KeyTokenChange, ...]:
         """Decrypt the material that the owner has returned, and return regular key tokens for it.
 
         Raises FormatError, SealError, RecordError.
@@ -96,7 +100,7 @@ class HandoverTokenSealer(KeyHandoverService):
         tokens = []
         for number in _list_version_numbers(key.metadata):
             sealed = parts.get(number, b"")
-            binding = build_token_binding(key.metadata, number)
+            binding = build_key_token_associated_data(key.metadata, number)
             with (
                 self._outer_layer.open(key, number) as content,
                 open_key(
@@ -110,7 +114,7 @@ class HandoverTokenSealer(KeyHandoverService):
                 tokens.append(self._seal_usable_token(key.metadata, number, material))
         return tuple(tokens)
 
-    def rewrap(self, key: VerifiedKeyRecord, version: int) -> TokenChange:
+    def rewrap(self, key: VerifiedKeyRecord, version: int) -> KeyTokenChange:
         """Re-encrypt the stored secret of a key version under the newest domain key; raises RecordError."""
         return self._outer_layer.rewrap(key, version)
 

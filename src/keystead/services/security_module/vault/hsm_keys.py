@@ -9,7 +9,7 @@ from typing import Final, TypeAlias
 
 from keystead.core.domain.state import DEVICE_KEY_BYTES, ID_SIZE
 from keystead.core.keys.metadata import KeyMetadata
-from keystead.core.keys.record import TokenChange, VerifiedKeyRecord
+from keystead.core.keys.record import KeyTokenChange, VerifiedKeyRecord
 from keystead.core.keys.vault import NewKeyToken
 from keystead.core.tokens import key_token
 from keystead.core.tokens.envelope import SealedContentType
@@ -17,7 +17,7 @@ from keystead.errors import DeviceUnavailable, FormatError, NotInDevice, RecordE
 from keystead.identifiers import AccountId, ModuleId
 from keystead.services.security_module.device import Hsm, HsmKeyHandle
 from keystead.services.security_module.membership.domain_keys import DomainKeys
-from keystead.services.security_module.vault.key_tokens import build_token_binding
+from keystead.services.security_module.vault.key_tokens import build_key_token_associated_data
 
 MAX_OPEN_KEYS: Final = 256
 """Number of keys that stay open in the device. Opening a key takes milliseconds."""
@@ -53,10 +53,10 @@ class HsmKeys:
         finally:
             key.wipe()
 
-    def rewrap(self, key: VerifiedKeyRecord, version: int) -> TokenChange:
+    def rewrap(self, key: VerifiedKeyRecord, version: int) -> KeyTokenChange:
         """Rewrap a version's token for the current members, under the newest domain key. Raises as ``open`` does."""
         opened = self._unwrap_in_device(
-            (key.get_token(version), build_token_binding(key.metadata, version)), key.metadata
+            (key.get_token(version), build_key_token_associated_data(key.metadata, version)), key.metadata
         )
         try:
             return self._seal_token(key.metadata, version, opened)
@@ -69,7 +69,7 @@ class HsmKeys:
         Raises NotInDevice if the key was created before this module joined the domain, and has no copy for its device
         yet. Also raises RecordError, DeviceUnavailable.
         """
-        cache_key = key.get_token(version), build_token_binding(key.metadata, version)
+        cache_key = key.get_token(version), build_key_token_associated_data(key.metadata, version)
         if cache_key in self._open_keys:
             self._open_keys.move_to_end(cache_key)
         else:
@@ -107,13 +107,13 @@ class HsmKeys:
             raise RecordError("the key token does not open for this key") from error
         return opened
 
-    def _seal_token(self, metadata: KeyMetadata, version: int, key: HsmKeyHandle) -> TokenChange:
+    def _seal_token(self, metadata: KeyMetadata, version: int, key: HsmKeyHandle) -> KeyTokenChange:
         device = self._require_device()
         copies = b"".join([member + device.wrap(key, member) for member in self._members])
         domain_key, token = self._domain_keys.seal(
-            SealedContentType.HSM_KEY_TOKEN, copies, build_token_binding(metadata, version)
+            SealedContentType.HSM_KEY_TOKEN, copies, build_key_token_associated_data(metadata, version)
         )
-        return TokenChange(version, domain_key, token)
+        return KeyTokenChange(version, domain_key, token)
 
     def _require_device(self) -> Hsm:
         if self._device is None:

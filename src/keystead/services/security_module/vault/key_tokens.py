@@ -3,7 +3,7 @@
 from typing import Protocol
 
 from keystead.core.keys.metadata import KeyMetadata
-from keystead.core.keys.record import TokenChange, VerifiedKeyRecord
+from keystead.core.keys.record import KeyTokenChange, VerifiedKeyRecord
 from keystead.core.ports import Buffer
 from keystead.core.tokens import key_token
 from keystead.core.tokens.envelope import SealedContentType
@@ -30,29 +30,33 @@ class TokenSealer:
         self._domain_keys = domain_keys
         self._class = sealed_class
 
-    def seal(self, metadata: KeyMetadata, version: int, content: Buffer) -> TokenChange:
+    def seal(self, metadata: KeyMetadata, version: int, content: Buffer) -> KeyTokenChange:
         """Encrypt this content under the newest domain key, as the key token of a version."""
-        domain_key, token = self._domain_keys.seal(self._class, content, build_token_binding(metadata, version))
-        return TokenChange(version, domain_key, token)
+        domain_key, token = self._domain_keys.seal(
+            self._class, content, build_key_token_associated_data(metadata, version)
+        )
+        return KeyTokenChange(version, domain_key, token)
 
     def open(self, key: VerifiedKeyRecord, version: int) -> Secret:
         """Return the content of a version's token, which the caller wipes; raises RecordError."""
         try:
             return self._domain_keys.open(
-                self._class, key.get_token(version), build_token_binding(key.metadata, version)
+                self._class, key.get_token(version), build_key_token_associated_data(key.metadata, version)
             )
         except (FormatError, SealError) as error:
             raise RecordError("the key token does not open for this key") from error
 
-    def rewrap(self, key: VerifiedKeyRecord, version: int) -> TokenChange:
+    def rewrap(self, key: VerifiedKeyRecord, version: int) -> KeyTokenChange:
         """Re-encrypt a key version's stored material under the newest domain key; raises RecordError."""
         with self.open(key, version) as content:
             return self.seal(key.metadata, version, content.view)
 
 
-def build_token_binding(metadata: KeyMetadata, version: int) -> bytes:
+def build_key_token_associated_data(metadata: KeyMetadata, version: int) -> bytes:
     """Return the associated data of a version's key token.
 
     It stops the repository (T6) from moving key material to another account, region, key, version or usage (M9).
     """
-    return key_token.build_binding(metadata.account, metadata.region, metadata.key_id, version, metadata.usage)
+    return key_token.build_key_token_associated_data(
+        metadata.account, metadata.region, metadata.key_id, version, metadata.usage
+    )

@@ -24,8 +24,8 @@ PREGENERATED_KEY_COUNT_BY_SPEC: Final[Mapping[str, int]] = MappingProxyType(
 )
 """Number of keys to generate in advance for each spec, once it has been requested."""
 _MAX_PRIVATE_KEY_BYTES: Final = 2560
-_BACKGROUND_NICENESS: Final = 19
-URGENT_NICENESS: Final = 5
+_BACKGROUND_THREAD_NICENESS: Final = 19
+ON_DEMAND_THREAD_NICENESS: Final = 5
 """Niceness of the thread that generates keys for waiting callers.
 
 At the lowest priority, a busy host would starve it.
@@ -42,7 +42,7 @@ Job: TypeAlias = Callable[[], None]
 class BackgroundWorker:
     """Runs jobs one by one in a daemon thread."""
 
-    def __init__(self, priority: int = _BACKGROUND_NICENESS) -> None:
+    def __init__(self, priority: int = _BACKGROUND_THREAD_NICENESS) -> None:
         """Start the thread."""
         self._priority = priority
         self._jobs: SimpleQueue[Job] = SimpleQueue()

@@ -21,8 +21,8 @@ from typing import Final, TypeAlias
 
 from keystead.core.format_level import PermittedFormatLevel
 from keystead.core.keys import vault
-from keystead.core.keys.metadata import PENDING_VERSION, KeyMetadata, KeyVersion, Suspension
-from keystead.core.keys.record import KeyRecord, TokenChange, VerifiedKeyRecord, open_record
+from keystead.core.keys.metadata import PENDING_VERSION_NUMBER, KeyMetadata, KeyVersion, Suspension
+from keystead.core.keys.record import KeyRecord, KeyTokenChange, VerifiedKeyRecord, open_record
 from keystead.core.keys.specs import get_material_kind
 from keystead.core.ports import Buffer, Randomness
 from keystead.core.protocols.aws_json.shapes import DataKeyPairSpec, KeySpec
@@ -30,7 +30,7 @@ from keystead.core.tokens import ciphertext_blob, import_token, key_token
 from keystead.core.tokens.ciphertext_blob import (
     BATCH_BLOB_FORMAT,
     CiphertextBlob,
-    build_binding,
+    build_ciphertext_associated_data,
     encode_ciphertext_sequence_number,
 )
 from keystead.core.tokens.envelope import Envelope, SealedContentType
@@ -59,12 +59,12 @@ from keystead.primitives.wrapping import unwrap_imported_material
 from keystead.services.security_module.membership.domain_keys import DomainKeys
 from keystead.services.security_module.vault.handover import HandoverTokenSealer
 from keystead.services.security_module.vault.hsm_keys import HsmKeys
-from keystead.services.security_module.vault.key_tokens import TokenSealer, build_token_binding
+from keystead.services.security_module.vault.key_tokens import TokenSealer, build_key_token_associated_data
 from keystead.services.security_module.vault.rsa_keys import RsaKeyPool
 
 SYMMETRIC_KEY_BYTES: Final = SECRET_KEY_BYTES_BY_SPEC["SYMMETRIC_DEFAULT"]
 MAX_CACHED_TOKENS: Final = 4096
-_BATCH_BLOB_FORMAT_LEVEL: Final = 2
+_MIN_FORMAT_LEVEL_FOR_BATCH_BLOBS: Final = 2
 """The format level from which the ciphertexts of a batch may share one derived message key (a *series*)."""
 _MAX_NONCES_PER_RANDOM_READ: Final = 64
 _ZEROED_KEY: Final = bytes(SYMMETRIC_KEY_BYTES)
@@ -102,10 +102,12 @@ class SuspendedKeyTokenSealer:
         self._outer_layer = TokenSealer(domain_keys, SealedContentType.SUSPENDED_KEY_TOKEN)
         self._randomness = randomness
 
-    def seal(self, metadata: KeyMetadata, version: int, lock_key: PreparedKey, material: Secret) -> TokenChange:
+    def seal(self, metadata: KeyMetadata, version: int, lock_key: PreparedKey, material: Secret) -> KeyTokenChange:
         """Encrypt a version's material under ``lock_key`` and then under the domain key; return the key token."""
         nonce = self._randomness.token(NONCE_BYTES)
-        sealed = seal(lock_key, Label.SUSPENDED_MATERIAL, nonce, material.view, build_token_binding(metadata, version))
+        sealed = seal(
+            lock_key, Label.SUSPENDED_MATERIAL, nonce, material.view, build_key_token_associated_data(metadata, version)
+        )
         return self._outer_layer.seal(metadata, version, nonce + sealed)
 
     def open(self, key: VerifiedKeyRecord, version: int, lock_key: PreparedKey) -> Secret:
@@ -120,10 +122,10 @@ class SuspendedKeyTokenSealer:
             Label.SUSPENDED_MATERIAL,
             locked[:NONCE_BYTES],
             locked[NONCE_BYTES:],
-            build_token_binding(key.metadata, version),
+            build_key_token_associated_data(key.metadata, version),
         )
 
-    def rewrap(self, key: VerifiedKeyRecord, version: int) -> TokenChange:
+    def rewrap(self, key: VerifiedKeyRecord, version: int) -> KeyTokenChange:
         """Re-encrypt only the token's outer layer under the newest domain key; raises RecordError."""
         return self._outer_layer.rewrap(key, version)
 
@@ -199,10 +201,11 @@ class DomainVault:
                 prepared, _BatchEncryptor(prepared, header, self._next_nonce())
             )
             return partial(
-                series.encrypt, build_binding(metadata.key_id, version, encryption_context, BATCH_BLOB_FORMAT)
+                series.encrypt,
+                build_ciphertext_associated_data(metadata.key_id, version, encryption_context, BATCH_BLOB_FORMAT),
             )
         header = ciphertext_blob.encode_header(metadata.key_id, version)
-        associated_data = build_binding(metadata.key_id, version, encryption_context)
+        associated_data = build_ciphertext_associated_data(metadata.key_id, version, encryption_context)
 
         def encrypt(plaintext: Buffer) -> bytes:
             nonce = self._next_nonce()
@@ -215,12 +218,12 @@ class DomainVault:
         return encrypt
 
     @contextmanager
-    def share_message_keys(self) -> Iterator[None]:
+    def reuse_derived_keys(self) -> Iterator[None]:
         """Within the ``with`` block, derive one encryption key per key version instead of one per ciphertext.
 
         Batch operations use this. It has no effect while the format level does not allow such ciphertexts.
         """
-        self._series = {} if self.permitted_level.allows(_BATCH_BLOB_FORMAT_LEVEL) else None
+        self._series = {} if self.permitted_level.allows(_MIN_FORMAT_LEVEL_FOR_BATCH_BLOBS) else None
         try:
             yield
         finally:
@@ -248,12 +251,14 @@ class DomainVault:
         self._discard_nonces()
         return fresh
 
-    def generate_token(self, metadata: KeyMetadata, version: int) -> vault.NewKeyToken:
+    def generate_key_token(self, metadata: KeyMetadata, version: int) -> vault.NewKeyToken:
         """Generate the material of a key version, and return its key token."""
-        if metadata.is_in_hsms:
+        if metadata.is_in_domain_hsms:
             return self._hsm_keys.generate(metadata, version)
         with self._generate_material(metadata.spec) as secret:
-            return self.seal_material(metadata, version, _identify_material(metadata.spec, metadata.key_id, secret))
+            return self.seal_material(
+                metadata, version, _add_material_id_and_public_key(metadata.spec, metadata.key_id, secret)
+            )
 
     def generate_wrapping_key(self, metadata: KeyMetadata, claims: ImportClaims) -> vault.WrappingKey:
         """Generate an RSA wrapping key for importing key material, and return its public key and import token.
@@ -263,7 +268,7 @@ class DomainVault:
         with self._rsa_keys.take_key(claims.spec) as private_key:
             public_key = private_keys.derive_public_key(claims.spec, private_key.view)
             content = import_token.encode_content(claims, private_key.view)
-        binding = import_token.build_binding(metadata.account, metadata.region, metadata.key_id)
+        binding = import_token.build_import_associated_data(metadata.account, metadata.region, metadata.key_id)
         return vault.WrappingKey(
             public_key, self._domain_keys.seal_and_wipe(SealedContentType.IMPORT_TOKEN, content, binding)
         )
@@ -273,7 +278,7 @@ class DomainVault:
 
         Does not check the expiry.
         """
-        binding = import_token.build_binding(metadata.account, metadata.region, metadata.key_id)
+        binding = import_token.build_import_associated_data(metadata.account, metadata.region, metadata.key_id)
         with self._domain_keys.open(SealedContentType.IMPORT_TOKEN, token, binding) as packed:
             claims, private_key = import_token.parse_content(packed.view)
             taken = Secret.zeros(len(private_key))
@@ -291,7 +296,7 @@ class DomainVault:
             secret = Secret.from_buffer(parse_imported_material(metadata.spec, unwrapped, self._rsa_keys.validate_key))
         finally:
             wipe(unwrapped)
-        return _identify_material(metadata.spec, metadata.key_id, secret)
+        return _add_material_id_and_public_key(metadata.spec, metadata.key_id, secret)
 
     def validate_replicated_material(self, spec: KeySpec, key_id: KeyId, secret: Secret) -> vault.PlaintextMaterial:
         """Validate key material that another domain sent; raises FormatError if it does not match the spec."""
@@ -302,7 +307,7 @@ class DomainVault:
             # token.
             check = self._rsa_keys.validate_key if spec in private_keys.RSA_BITS else private_keys.validate_material
             check(spec, secret.view)
-        return _identify_material(spec, key_id, secret)
+        return _add_material_id_and_public_key(spec, key_id, secret)
 
     def decrypt_material(self, key: VerifiedKeyRecord, version: int) -> Secret:
         """Return the plaintext material of a key version, which the caller wipes.
@@ -350,7 +355,7 @@ class DomainVault:
 
     def derive_shared_secret(self, key: VerifiedKeyRecord, public_key: bytes) -> bytearray:
         """Return the shared secret of a key agreement; raises FormatError for an invalid public key."""
-        return self._get_private_key(key).agree(public_key)
+        return self._get_private_key(key).derive_shared_secret(public_key)
 
     def encapsulate(self, public_key: bytes) -> tuple[bytearray, bytes]:
         """Return a new shared secret and its encapsulation to an ML-KEM public key."""
@@ -382,14 +387,14 @@ class DomainVault:
         """Decrypt and verify a key record; raises RecordError if that fails, or its parts do not belong together."""
         return open_record(self.open_metadata(record.head), record)
 
-    def rewrap_token(self, key: VerifiedKeyRecord, version: int) -> TokenChange:
+    def rewrap_token(self, key: VerifiedKeyRecord, version: int) -> KeyTokenChange:
         """Re-encrypt a version's material under the newest domain key; raises RecordError."""
         suspended = key.metadata.suspended
         if suspended is not None:
             return (self._handover if suspended.is_handed_over else self._suspended).rewrap(key, version)
         return (
             self._hsm_keys.rewrap(key, version)
-            if key.metadata.is_in_hsms
+            if key.metadata.is_in_domain_hsms
             else self._reseal_as_version(key, version, version)
         )
 
@@ -398,8 +403,8 @@ class DomainVault:
 
         Raises FormatError, RecordError.
         """
-        owner = wrapping.validate_owner_key(public_key)
-        lock_key, lock = wrapping.wrap_new_key(public_key, self._randomness)
+        owner = wrapping.validate_suspension_public_key(public_key)
+        lock_key, lock = wrapping.generate_suspension_key(public_key, self._randomness)
         tokens = []
         with lock_key:
             prepared = prepare_key(lock_key.view)
@@ -408,14 +413,16 @@ class DomainVault:
                     tokens.append(self._suspended.seal(key.metadata, version.number, prepared, material))
         return vault.SuspendedMaterial(owner, lock, tuple(tokens))
 
-    def unlock(self, suspended: Suspension, private_key: bytes) -> Secret:
+    def decrypt_suspension_key(self, suspended: Suspension, private_key: bytes) -> Secret:
         """Decrypt the symmetric key that protects a suspended key's material, with the owner's private RSA key.
 
         Raises FormatError, SealError, ServiceError.
         """
-        return wrapping.unwrap_for_owner(private_key, suspended.lock, suspended.holder, self._rsa_keys.validate_key)
+        return wrapping.unwrap_suspension_key(
+            private_key, suspended.lock, suspended.holder, self._rsa_keys.validate_key
+        )
 
-    def reinstate(self, key: VerifiedKeyRecord, lock_key: Secret) -> tuple[TokenChange, ...]:
+    def reinstate(self, key: VerifiedKeyRecord, lock_key: Secret) -> tuple[KeyTokenChange, ...]:
         """Remove the owner's encryption layer from every version of a suspended key, and return the new key tokens.
 
         Raises SealError, RecordError.
@@ -427,9 +434,9 @@ class DomainVault:
                 tokens.append(self._seal_key_token(key.metadata, version.number, material))
         return tuple(tokens)
 
-    def promote_pending(self, key: VerifiedKeyRecord, version: int) -> TokenChange:
+    def promote_pending_material(self, key: VerifiedKeyRecord, version: int) -> KeyTokenChange:
         """Re-encrypt key material that awaits rotation, so that it becomes this key version; raises RecordError."""
-        return self._reseal_as_version(key, PENDING_VERSION, version)
+        return self._reseal_as_version(key, PENDING_VERSION_NUMBER, version)
 
     def _discard_nonces(self) -> None:
         """Discard the nonces drawn in advance, before a freshly generated secret is encrypted.
@@ -449,15 +456,17 @@ class DomainVault:
             self._nonces_per_draw = min(4 * self._nonces_per_draw, _MAX_NONCES_PER_RANDOM_READ)
         return self._nonces.pop()
 
-    def _reseal_as_version(self, key: VerifiedKeyRecord, version: int, new_version: int) -> TokenChange:
+    def _reseal_as_version(self, key: VerifiedKeyRecord, version: int, new_version: int) -> KeyTokenChange:
         # Bypass the cache: a rotation reads each token once, and would evict those in use.
         with self.decrypt_material(key, version) as material:
             return self._seal_key_token(key.metadata, new_version, material)
 
-    def _seal_key_token(self, metadata: KeyMetadata, version: int, material: Secret) -> TokenChange:
-        binding = key_token.build_binding(metadata.account, metadata.region, metadata.key_id, version, metadata.usage)
+    def _seal_key_token(self, metadata: KeyMetadata, version: int, material: Secret) -> KeyTokenChange:
+        binding = key_token.build_key_token_associated_data(
+            metadata.account, metadata.region, metadata.key_id, version, metadata.usage
+        )
         domain_key, token = self._domain_keys.seal(SealedContentType.KEY_TOKEN, material.view, binding)
-        return TokenChange(version, domain_key, token)
+        return KeyTokenChange(version, domain_key, token)
 
     def _generate_material(self, spec: KeySpec | DataKeyPairSpec) -> Secret:
         """Generate material for a key of this spec."""
@@ -476,7 +485,7 @@ class DomainVault:
         cache_key = (key.sealed, key.get_token(version))
         prepared = self._symmetric_keys.get(cache_key)
         if prepared is None:
-            is_in_software = not key.metadata.is_in_hsms
+            is_in_software = not key.metadata.is_in_domain_hsms
             prepared = (
                 self._open_and_prepare_key(key, version, cache_key)
                 if is_in_software
@@ -557,7 +566,7 @@ def _has_material(version: KeyVersion) -> bool:
     return version.has_material
 
 
-def _identify_material(spec: KeySpec, key_id: KeyId, secret: Secret) -> vault.PlaintextMaterial:
+def _add_material_id_and_public_key(spec: KeySpec, key_id: KeyId, secret: Secret) -> vault.PlaintextMaterial:
     public_key = private_keys.derive_public_key(spec, secret.view) if get_material_kind(spec) == "pair" else b""
     return vault.PlaintextMaterial(secret, compute_material_id(key_id, secret.view, public_key), public_key)
 
@@ -566,6 +575,8 @@ def _parse_token(key: VerifiedKeyRecord, version: int, encoded: bytes) -> KeyTok
     metadata = key.metadata
     envelope = Envelope.decode(encoded, SealedContentType.KEY_TOKEN)
     aad = envelope.build_aad(
-        key_token.build_binding(metadata.account, metadata.region, metadata.key_id, version, metadata.usage)
+        key_token.build_key_token_associated_data(
+            metadata.account, metadata.region, metadata.key_id, version, metadata.usage
+        )
     )
     return envelope.domain_key, envelope.nonce, envelope.sealed, aad

@@ -458,7 +458,7 @@ def test_grants_are_shown_with_arns() -> None:
     kept = {"GranteePrincipal": "AIDA1", "RetiringPrincipal": "AIDA2", "Constraints": context}
     answer = {"Grants": [kept, {"GranteePrincipal": "AIDA2"}], "Truncated": False}
     shown = [kept | {"GranteePrincipal": ALICE}, {"GranteePrincipal": "AIDA2"}]
-    assert grants.rename_principals(answer, lambda name: ALICE if name == "AIDA1" else name) == {
+    assert grants.map_grant_principals(answer, lambda name: ALICE if name == "AIDA1" else name) == {
         "Grants": shown,
         "Truncated": False,
     }

@@ -7,7 +7,7 @@ import pytest
 
 from keystead.core.keys.metadata import encode_metadata
 from keystead.core.keys.record import GRANTS_ATTACHMENT, KeyRecord
-from keystead.core.operations.listing import RETIRABLE_KEYS_PER_PAGE
+from keystead.core.operations.listing import KEYS_PER_RETIRABLE_GRANTS_PAGE
 from keystead.core.operations.paging import encode_marker
 from keystead.errors import RecordError
 from keystead.identifiers import AccountId, Region
@@ -89,7 +89,7 @@ def test_an_account_must_be_given_as_the_arn_of_its_root_user(service: Simulated
 @pytest.mark.parametrize("limit", [1, 2, 3, 50, 100])
 def test_pages_contain_every_grant_once(service: SimulatedService, limit: int) -> None:
     """For all page sizes, including pages that end within a key or at the maximum number of keys."""
-    keys = sorted(service.create() for _ in range(2 * RETIRABLE_KEYS_PER_PAGE + 3))
+    keys = sorted(service.create() for _ in range(2 * KEYS_PER_RETIRABLE_GRANTS_PAGE + 3))
     wanted = [
         (service.key_metadata(key).arn, one) for key in keys for one in sorted(grant(service, key) for _ in range(2))
     ]
@@ -122,7 +122,7 @@ def test_a_page_ends_when_the_account_is_throttled(service: SimulatedService) ->
 
 def test_an_empty_page_can_have_a_marker(service: SimulatedService) -> None:
     """All of its keys may be deleted."""
-    keys = sorted(service.create() for _ in range(RETIRABLE_KEYS_PER_PAGE + 1))
+    keys = sorted(service.create() for _ in range(KEYS_PER_RETIRABLE_GRANTS_PAGE + 1))
     *_, last = [grant(service, key) for key in keys]
     for key in keys[:-1]:
         service.call("ScheduleKeyDeletion", key_id=key, pending_window_in_days=7)
@@ -192,7 +192,7 @@ def test_a_repository_cannot_invent_grants(service: SimulatedService) -> None:
     wanted = [(service.key_metadata(key).arn, grant(service, key)) for key in (one, two)]
     other, crowd = (
         service.create(),
-        [service.records[key] for key in sorted(service.create() for _ in range(RETIRABLE_KEYS_PER_PAGE + 2))],
+        [service.records[key] for key in sorted(service.create() for _ in range(KEYS_PER_RETIRABLE_GRANTS_PAGE + 2))],
     )
     grant(service, other, CAROL)
     honest = [service.records[key] for key in (one, two)]

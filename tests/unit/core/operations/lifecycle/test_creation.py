@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from keystead.core.keys.record import POLICY_ATTACHMENT
-from keystead.core.protocols.aws_json.extension import CREATE_KEY, REKEY
+from keystead.core.protocols.aws_json.extension import CREATE_KEY_OPERATION, REKEY_OPERATION
 from keystead.core.protocols.aws_json.rendering import encode_response_body
 from keystead.core.protocols.aws_json.shapes import CreateKeyRequest, Tag
 from keystead.errors import DuplicateError
@@ -259,13 +259,17 @@ def test_creating_a_key_with_tags_needs_a_second_permission(service: SimulatedSe
         service.create(tags=[Tag(tag_key="a", tag_value="1")])
 
 
-@pytest.mark.parametrize("operation", [CREATE_KEY, REKEY])
+@pytest.mark.parametrize("operation", [CREATE_KEY_OPERATION, REKEY_OPERATION])
 def test_every_way_to_make_a_key_is_judged_by_the_same_conditions(operation: str, service: SimulatedService) -> None:
     """``tests/simulation/test_related_keys.py`` shows it for replicas."""
     ciphertext = service.encrypt(service.create())
     expected = service.authorizer.conditions(service.authorizer.permissions.index(("kms:CreateKey", "*"))).keys()
     service.authorizer.asked.clear()
-    named = {"key_id": "new"} if operation == CREATE_KEY else {"ciphertext_blob": ciphertext, "new_key_id": "alias/new"}
+    named = (
+        {"key_id": "new"}
+        if operation == CREATE_KEY_OPERATION
+        else {"ciphertext_blob": ciphertext, "new_key_id": "alias/new"}
+    )
     service.call(operation, **named)
     place = service.authorizer.permissions.index(("kms:CreateKey", "*"))
     assert service.authorizer.conditions(place).keys() == expected

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from keystead.core.operations.authorizer import PolicyAuthorizer
 from keystead.core.operations.lifecycle.named_material import MATERIAL_SUPERSEDED_ERROR
 from keystead.core.protocols.aws_json import extension
-from keystead.core.protocols.aws_json.extension import CREATE_KEY, ENCRYPT
+from keystead.core.protocols.aws_json.extension import CREATE_KEY_OPERATION, ENCRYPT_OPERATION
 from tests.simulators.operations import ACCOUNT, OTHER_ACCOUNT, REGION, SimulatedService, refused
 
 
@@ -27,7 +27,7 @@ def key_id(service: SimulatedService) -> str:
 
 def encrypt(service: SimulatedService, key_id: str, account: Any = ACCOUNT, **members: Any) -> Any:
     """Encrypt under the named material."""
-    return service.call(ENCRYPT, account, key_id=key_id, plaintext=b"attack at dawn", **members)
+    return service.call(ENCRYPT_OPERATION, account, key_id=key_id, plaintext=b"attack at dawn", **members)
 
 
 def test_a_new_name_makes_material_that_alone_encrypts_from_then_on(service: SimulatedService, key_id: str) -> None:
@@ -49,16 +49,16 @@ def test_a_new_name_makes_material_that_alone_encrypts_from_then_on(service: Sim
 
 def test_own_operations_take_the_name_under_which_a_key_was_made(service: SimulatedService) -> None:
     """Without ``alias/``. An id stays one, and operations of AWS KMS take no such name."""
-    made = service.call(CREATE_KEY, key_id="payments").key_id
+    made = service.call(CREATE_KEY_OPERATION, key_id="payments").key_id
     sealed = bytes(encrypt(service, "payments").ciphertext_blob)
     for operation, item, more in (
-        (extension.ENCRYPT_BATCH, extension.ItemToEncrypt(plaintext=b"x"), {}),
-        (extension.DECRYPT_BATCH, extension.ItemToDecrypt(ciphertext_blob=sealed), {}),
-        (extension.GENERATE_DATA_KEY_BATCH, extension.DataKeyToGenerate(), {"key_spec": "AES_256"}),
+        (extension.ENCRYPT_BATCH_OPERATION, extension.ItemToEncrypt(plaintext=b"x"), {}),
+        (extension.DECRYPT_BATCH_OPERATION, extension.ItemToDecrypt(ciphertext_blob=sealed), {}),
+        (extension.GENERATE_DATA_KEY_BATCH_OPERATION, extension.DataKeyToGenerate(), {"key_spec": "AES_256"}),
     ):
         assert service.call(operation, key_id="payments", items=[item], **more).key_id == made
         assert service.call(operation, items=[replace(item, key_id="payments")], **more).items[0].key_id == made
-    moved = service.call(extension.REKEY, ciphertext_blob=sealed, old_key_id="payments", new_key_id="archive")
+    moved = service.call(extension.REKEY_OPERATION, ciphertext_blob=sealed, old_key_id="payments", new_key_id="archive")
     assert service.call("DescribeKey", key_id="alias/archive").key_metadata.arn == moved.new_key_id
     with refused("NotFoundException"):
         encrypt(service, "1234abcd-12ab-34cd-56ef-1234567890ab")
@@ -120,16 +120,16 @@ def test_related_keys_have_no_names_for_material(service: SimulatedService) -> N
 def test_a_request_without_a_key_is_for_the_default_key(service: SimulatedService, key_id: str) -> None:
     """The answer names it. Without one, the request has to name a key, as operations of AWS KMS always have to."""
     with refused("ValidationException"):
-        service.call(ENCRYPT, plaintext=b"x")
+        service.call(ENCRYPT_OPERATION, plaintext=b"x")
     service.default_key = key_id
-    assert service.call(ENCRYPT, plaintext=b"x").key_id == service.key_metadata(key_id).arn
+    assert service.call(ENCRYPT_OPERATION, plaintext=b"x").key_id == service.key_metadata(key_id).arn
     other = service.create()
     assert encrypt(service, other).key_id == service.key_metadata(other).arn
 
 
 def create(service: SimulatedService, name: str = "payments", **members: Any) -> Any:
     """Create a key of this name, or new material for it."""
-    return service.call(CREATE_KEY, key_id=name, **members)
+    return service.call(CREATE_KEY_OPERATION, key_id=name, **members)
 
 
 def test_a_free_name_makes_a_key_and_a_taken_one_new_material(service: SimulatedService) -> None:
@@ -184,10 +184,13 @@ def test_an_existing_key_must_have_the_policy_that_the_request_supplies() -> Non
     statement = {"Effect": "Allow", "Principal": {"AWS": ACCOUNT}, "Action": "kms:*", "Resource": "*"}
     policy = {"Version": "2012-10-17", "Statement": [statement]}
     stricter = policy | {"Statement": [statement, statement | {"Effect": "Deny", "Action": "kms:Decrypt"}]}
-    first = service.call(CREATE_KEY, key_id="payments", key_material_id="one", policy=json.dumps(policy))
+    first = service.call(CREATE_KEY_OPERATION, key_id="payments", key_material_id="one", policy=json.dumps(policy))
     for material in ("one", "two"):  # a repeated request, and one for new material
         with refused("AlreadyExistsException"):
-            service.call(CREATE_KEY, key_id="payments", key_material_id=material, policy=json.dumps(stricter))
+            service.call(CREATE_KEY_OPERATION, key_id="payments", key_material_id=material, policy=json.dumps(stricter))
     reformatted = json.dumps(policy, indent=4, sort_keys=True)
-    assert service.call(CREATE_KEY, key_id="payments", key_material_id="two", policy=reformatted).key_id == first.key_id
-    assert service.call(CREATE_KEY, key_id="payments", key_material_id="three").key_id == first.key_id
+    assert (
+        service.call(CREATE_KEY_OPERATION, key_id="payments", key_material_id="two", policy=reformatted).key_id
+        == first.key_id
+    )
+    assert service.call(CREATE_KEY_OPERATION, key_id="payments", key_material_id="three").key_id == first.key_id

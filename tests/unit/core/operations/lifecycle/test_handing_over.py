@@ -7,13 +7,13 @@ from msgspec.structs import replace
 
 from keystead.core.domain.state import DroppedKey
 from keystead.core.protocols.aws_json.extension import (
-    CONFIRM_HANDOVER,
-    DESCRIBE_SUSPENSION,
-    END_KEY_MATERIAL,
-    HAND_OVER_KEY,
-    LIST_KEY_MATERIALS,
-    REINSTATE_KEY,
-    SUSPEND_KEY,
+    CONFIRM_HANDOVER_OPERATION,
+    DESCRIBE_SUSPENSION_OPERATION,
+    END_KEY_MATERIAL_OPERATION,
+    HAND_OVER_KEY_OPERATION,
+    LIST_KEY_MATERIALS_OPERATION,
+    REINSTATE_KEY_OPERATION,
+    SUSPEND_KEY_OPERATION,
 )
 from keystead.identifiers import KeyId
 from keystead.primitives.digest import sha256
@@ -37,7 +37,7 @@ class Owner:
 
     def confirm(self, sealed_key: bytes) -> Any:
         """Confirm that the sealed key is stored."""
-        return self.call(CONFIRM_HANDOVER, sealed_key_digest=sha256(sealed_key).hex())
+        return self.call(CONFIRM_HANDOVER_OPERATION, sealed_key_digest=sha256(sealed_key).hex())
 
 
 @pytest.fixture
@@ -49,55 +49,55 @@ def owner() -> Owner:
 @pytest.mark.parametrize("is_confirmed", [False, True])
 def test_the_sealed_key_brings_the_key_back(owner: Owner, *, is_confirmed: bool) -> None:
     """With all versions. Meanwhile, nobody can use it."""
-    sealed_key = bytes(owner.call(HAND_OVER_KEY).sealed_key)
+    sealed_key = bytes(owner.call(HAND_OVER_KEY_OPERATION).sealed_key)
     if is_confirmed:
         owner.confirm(sealed_key)
     for ciphertext in owner.sealed:
         with refused("DisabledException"):
             owner.service.decrypt(ciphertext)
-    assert owner.call(REINSTATE_KEY, sealed_key=sealed_key).key_state == "Enabled"
+    assert owner.call(REINSTATE_KEY_OPERATION, sealed_key=sealed_key).key_state == "Enabled"
     assert [owner.service.decrypt(ciphertext) for ciphertext in owner.sealed] == [b"attack at dawn"] * 2
 
 
 def test_a_lost_answer_is_repeated_until_the_owner_has_confirmed(owner: Owner) -> None:
     """So no answer contains the only copy. A repeated confirmation changes nothing."""
-    first = owner.call(HAND_OVER_KEY)
-    assert owner.call(HAND_OVER_KEY) == first
+    first = owner.call(HAND_OVER_KEY_OPERATION)
+    assert owner.call(HAND_OVER_KEY_OPERATION) == first
     done = owner.confirm(first.sealed_key)
     assert owner.confirm(first.sealed_key) == done
     with refused("KMSInvalidStateException"):
-        owner.call(HAND_OVER_KEY)
+        owner.call(HAND_OVER_KEY_OPERATION)
 
 
 def test_a_repeated_answer_lacks_what_was_ended_meanwhile(owner: Owner) -> None:
     """It is as good as the first one, which may be lost: the owner can confirm it, and gets the key back with it."""
-    owner.call(HAND_OVER_KEY)
-    ended, _ = owner.call(LIST_KEY_MATERIALS).materials
-    owner.call(END_KEY_MATERIAL, key_material_id=ended.key_material_id)
-    sealed_key = bytes(owner.call(HAND_OVER_KEY).sealed_key)
+    owner.call(HAND_OVER_KEY_OPERATION)
+    ended, _ = owner.call(LIST_KEY_MATERIALS_OPERATION).materials
+    owner.call(END_KEY_MATERIAL_OPERATION, key_material_id=ended.key_material_id)
+    sealed_key = bytes(owner.call(HAND_OVER_KEY_OPERATION).sealed_key)
     owner.confirm(sealed_key)
-    owner.call(REINSTATE_KEY, sealed_key=sealed_key)
+    owner.call(REINSTATE_KEY_OPERATION, sealed_key=sealed_key)
     assert owner.service.decrypt(owner.sealed[1]) == b"attack at dawn"
 
 
 def test_only_what_the_owner_has_is_deleted(owner: Owner) -> None:
     """If a front end altered the answer, the digest does not match, and the service keeps the key."""
-    sealed_key = bytes(owner.call(HAND_OVER_KEY).sealed_key)
+    sealed_key = bytes(owner.call(HAND_OVER_KEY_OPERATION).sealed_key)
     with refused("ValidationException"):
         owner.confirm(sealed_key[:-1] + bytes((sealed_key[-1] ^ 1,)))
-    assert owner.call(DESCRIBE_SUSPENSION).is_confirmed is False
-    assert bytes(owner.call(HAND_OVER_KEY).sealed_key) == sealed_key
+    assert owner.call(DESCRIBE_SUSPENSION_OPERATION).is_confirmed is False
+    assert bytes(owner.call(HAND_OVER_KEY_OPERATION).sealed_key) == sealed_key
 
 
 def test_the_status_is_pending_until_nobody_else_has_a_copy(owner: Owner) -> None:
     """The service has one until the owner has confirmed, and backups until their domain keys are dropped."""
 
     def status() -> tuple[str, bool | None]:
-        found = owner.call(DESCRIBE_SUSPENSION)
+        found = owner.call(DESCRIBE_SUSPENSION_OPERATION)
         assert (found.sealed_key_digest, found.public_key_digest, found.lock) == (sha256(sealed_key).hex(), None, None)
         return found.suspension_status, found.is_confirmed
 
-    sealed_key = bytes(owner.call(HAND_OVER_KEY).sealed_key)
+    sealed_key = bytes(owner.call(HAND_OVER_KEY_OPERATION).sealed_key)
     domain = owner.service.domain
     gone = (DroppedKey(domain.domain_keys[0].id, 1, 2),)
     dropped = replace(domain, version=2, domain_keys=(), dropped=gone, holders=())
@@ -112,8 +112,8 @@ def test_the_status_is_pending_until_nobody_else_has_a_copy(owner: Owner) -> Non
 
 def test_decrypt_never_opens_a_sealed_key(owner: Owner) -> None:
     """Nor any part of it: it is no ciphertext of this or another key."""
-    sealed_key = bytes(owner.call(HAND_OVER_KEY).sealed_key)
-    owner.call(REINSTATE_KEY, sealed_key=sealed_key)
+    sealed_key = bytes(owner.call(HAND_OVER_KEY_OPERATION).sealed_key)
+    owner.call(REINSTATE_KEY_OPERATION, sealed_key=sealed_key)
     for start in (0, sealed_key.index(b"key/")):
         for members in ({}, {"key_id": owner.key}):
             with refused("InvalidCiphertextException"):
@@ -122,31 +122,31 @@ def test_decrypt_never_opens_a_sealed_key(owner: Owner) -> None:
 
 def test_each_kind_of_suspension_has_its_own_secret(owner: Owner) -> None:
     """The error says which one is missing, and that of an earlier suspension does not help."""
-    former = bytes(owner.call(HAND_OVER_KEY).sealed_key)
+    former = bytes(owner.call(HAND_OVER_KEY_OPERATION).sealed_key)
     for members in ({}, {"private_key": private_key()}, {"sealed_key": former + b"x"}):
         with refused(
             "ValidationException",
             "1 validation error detected: SealedKey must be the sealed key that HandOverKey returned",
         ):
-            owner.call(REINSTATE_KEY, **members)
+            owner.call(REINSTATE_KEY_OPERATION, **members)
     with refused("KMSInvalidStateException"):
-        owner.call(SUSPEND_KEY, public_key=public_key())
-    owner.call(REINSTATE_KEY, sealed_key=former)
+        owner.call(SUSPEND_KEY_OPERATION, public_key=public_key())
+    owner.call(REINSTATE_KEY_OPERATION, sealed_key=former)
     with refused("KMSInvalidStateException"):
         owner.confirm(former)
-    owner.call(SUSPEND_KEY, public_key=public_key())
+    owner.call(SUSPEND_KEY_OPERATION, public_key=public_key())
     with refused("ValidationException", "1 validation error detected: Specify exactly one of LockKey and PrivateKey"):
-        owner.call(REINSTATE_KEY, sealed_key=former)
-    for name in (HAND_OVER_KEY, CONFIRM_HANDOVER):
+        owner.call(REINSTATE_KEY_OPERATION, sealed_key=former)
+    for name in (HAND_OVER_KEY_OPERATION, CONFIRM_HANDOVER_OPERATION):
         with refused("KMSInvalidStateException"):
-            owner.confirm(former) if name == CONFIRM_HANDOVER else owner.call(name)
+            owner.confirm(former) if name == CONFIRM_HANDOVER_OPERATION else owner.call(name)
 
 
 def test_handing_over_needs_the_permission_to_suspend(owner: Owner) -> None:
     """Both steps do."""
-    sealed_key = bytes(owner.call(HAND_OVER_KEY).sealed_key)
+    sealed_key = bytes(owner.call(HAND_OVER_KEY_OPERATION).sealed_key)
     owner.service.authorizer.denied = {"keystead:SuspendKey"}
     with refused("AccessDeniedException"):
-        owner.call(HAND_OVER_KEY)
+        owner.call(HAND_OVER_KEY_OPERATION)
     with refused("AccessDeniedException"):
         owner.confirm(sealed_key)

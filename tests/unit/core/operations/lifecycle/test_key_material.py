@@ -7,9 +7,9 @@ from msgspec.structs import replace
 
 from keystead.core.domain.state import DroppedKey
 from keystead.core.protocols.aws_json.extension import (
-    DECRYPT_BATCH,
-    END_KEY_MATERIAL,
-    LIST_KEY_MATERIALS,
+    DECRYPT_BATCH_OPERATION,
+    END_KEY_MATERIAL_OPERATION,
+    LIST_KEY_MATERIALS_OPERATION,
     ItemToDecrypt,
 )
 from keystead.errors import NeedsHigherLevel
@@ -33,12 +33,12 @@ class Rotated:
 
     def materials(self, **members: Any) -> Any:
         """Return the list of key materials."""
-        return self.service.call(LIST_KEY_MATERIALS, key_id=self.key, **members).materials
+        return self.service.call(LIST_KEY_MATERIALS_OPERATION, key_id=self.key, **members).materials
 
     def end(self, version: int, **members: Any) -> Any:
         """End the material of a version."""
         material = self.materials()[version - 1].key_material_id
-        return self.service.call(END_KEY_MATERIAL, key_id=self.key, key_material_id=material, **members)
+        return self.service.call(END_KEY_MATERIAL_OPERATION, key_id=self.key, key_material_id=material, **members)
 
 
 @pytest.fixture
@@ -58,14 +58,14 @@ def test_the_list_tells_what_still_uses_old_material(rotated: Rotated) -> None:
     assert [one.last_operation for one in first] == [None, "Decrypt", None, None]
     assert first[1].last_used_date * 1000 == rotated.service.clock - 60_000
     items = [ItemToDecrypt(ciphertext_blob=one) for one in rotated.sealed]
-    rotated.service.call(DECRYPT_BATCH, items=items)
+    rotated.service.call(DECRYPT_BATCH_OPERATION, items=items)
     assert [one.last_operation for one in rotated.materials()] == ["Decrypt"] * 3 + [None]
 
 
 def test_the_list_has_pages(rotated: Rotated) -> None:
     """Which together are the whole."""
-    page = rotated.service.call(LIST_KEY_MATERIALS, key_id=rotated.key, limit=3)
-    rest = rotated.service.call(LIST_KEY_MATERIALS, key_id=rotated.key, marker=page.next_marker)
+    page = rotated.service.call(LIST_KEY_MATERIALS_OPERATION, key_id=rotated.key, limit=3)
+    rest = rotated.service.call(LIST_KEY_MATERIALS_OPERATION, key_id=rotated.key, marker=page.next_marker)
     assert (page.truncated, rest.truncated) == (True, False)
     assert [*page.materials, *rest.materials] == rotated.materials()
 
@@ -110,11 +110,11 @@ def test_material_that_cannot_end_alone_is_refused(rotated: Rotated) -> None:
     with refused("KMSInvalidStateException"):
         rotated.end(4)
     with refused("NotFoundException"):
-        rotated.service.call(END_KEY_MATERIAL, key_id=rotated.key, key_material_id="2026")
+        rotated.service.call(END_KEY_MATERIAL_OPERATION, key_id=rotated.key, key_material_id="2026")
     related = rotated.service.create(multi_region=True)
     material = rotated.service.key_metadata(related).newest_version.material_id.hex()
     with refused("UnsupportedOperationException"):
-        rotated.service.call(END_KEY_MATERIAL, key_id=related, key_material_id=material)
+        rotated.service.call(END_KEY_MATERIAL_OPERATION, key_id=related, key_material_id=material)
     rotated.service.authorizer.denied = {"keystead:ShredKey"}
     with refused("AccessDeniedException"):
         rotated.end(1)

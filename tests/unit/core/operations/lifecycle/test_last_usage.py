@@ -5,7 +5,7 @@ from typing import Any, get_args
 import pytest
 
 from keystead.core.keys.metadata import DAY_MS, LAST_USED_RESOLUTION_MS
-from keystead.core.operations.lifecycle.last_usage import TRACKED_OPERATIONS
+from keystead.core.operations.lifecycle.last_usage import USAGE_TRACKED_OPERATIONS
 from keystead.core.operations.table import OPERATIONS
 from keystead.core.policy.condition_keys import ConditionValue
 from keystead.core.protocols.aws_json.shapes import KeyLastUsageTrackingOperation
@@ -125,9 +125,9 @@ def test_a_failed_use_is_not_recorded(service: SimulatedService, key_id: KeyId) 
 
 def test_every_tracked_operation_exists() -> None:
     """The service model lists them, and each works on a key."""
-    assert set(get_args(KeyLastUsageTrackingOperation)) == TRACKED_OPERATIONS
-    assert set(OPERATIONS) >= TRACKED_OPERATIONS
-    assert all(OPERATIONS[name].effect == "use" for name in TRACKED_OPERATIONS)
+    assert set(get_args(KeyLastUsageTrackingOperation)) == USAGE_TRACKED_OPERATIONS
+    assert set(OPERATIONS) >= USAGE_TRACKED_OPERATIONS
+    assert all(OPERATIONS[name].effect == "use" for name in USAGE_TRACKED_OPERATIONS)
 
 
 def test_last_usage_needs_a_permission_in_the_keys_account(service: SimulatedService, key_id: KeyId) -> None:

@@ -5,16 +5,16 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from keystead.core.domain.state import DomainKeyEntry, DomainKeyStatus, DomainState, DroppedKey, HolderStatus
+from keystead.core.domain.state import DomainKeyEntry, DomainKeyStatus, DomainState, DroppedKey, SealingKeyStatus
 from keystead.core.keys.metadata import DAY_MS, LAST_USED_RESOLUTION_MS, encode_metadata
 from keystead.core.keys.record import KeyRecord
 from keystead.core.keys.shredding import compute_shredding_progress
 from keystead.core.operations.table import OPERATIONS
 from keystead.core.protocols.aws_json.extension import (
-    DELETE_SHREDDING_RULE,
-    DESCRIBE_SHREDDING,
-    PUT_SHREDDING_RULE,
-    SHRED_KEY,
+    DELETE_SHREDDING_RULE_OPERATION,
+    DESCRIBE_SHREDDING_OPERATION,
+    PUT_SHREDDING_RULE_OPERATION,
+    SHRED_KEY_OPERATION,
 )
 from keystead.errors import RecordError
 from keystead.identifiers import DomainKeyId, KeyId, Region
@@ -38,12 +38,12 @@ def key_id(service: SimulatedService) -> KeyId:
 
 def shred(service: SimulatedService, key_id: str) -> Any:
     """Shred a key."""
-    return service.call(SHRED_KEY, key_id=key_id)
+    return service.call(SHRED_KEY_OPERATION, key_id=key_id)
 
 
 def described(service: SimulatedService, key_id: str) -> Any:
     """Return the progress of shredding."""
-    return service.call(DESCRIBE_SHREDDING, key_id=key_id)
+    return service.call(DESCRIBE_SHREDDING_OPERATION, key_id=key_id)
 
 
 def retired(domain: DomainState) -> DomainState:
@@ -52,11 +52,11 @@ def retired(domain: DomainState) -> DomainState:
     return replace(domain, version=3, domain_keys=(replace(entry, status=DomainKeyStatus.RETIRED),))
 
 
-def dropped(domain: DomainState, fate: HolderStatus = HolderStatus.RENEWED) -> DomainState:
+def dropped(domain: DomainState, fate: SealingKeyStatus = SealingKeyStatus.RENEWED) -> DomainState:
     """Return the domain with its domain key dropped, and this fate of the sealing key that had it."""
     (entry,) = domain.domain_keys
     (holder,) = domain.holders
-    gone = replace(holder, fate=fate, until=0 if fate is HolderStatus.HOLDS else 4)
+    gone = replace(holder, fate=fate, until=0 if fate is SealingKeyStatus.HOLDS else 4)
     return replace(
         domain, version=4, domain_keys=(), dropped=(DroppedKey(entry.id, entry.added_version, 4),), holders=(gone,)
     )
@@ -106,7 +106,10 @@ def test_ciphertexts_of_a_shredded_key_do_not_decrypt(service: SimulatedService,
 
 def test_only_two_operations_work_on_a_shredded_key() -> None:
     """DescribeShredding and ShredKey."""
-    assert {name for name, row in OPERATIONS.items() if row.allows_shredded_keys} == {SHRED_KEY, DESCRIBE_SHREDDING}
+    assert {name for name, row in OPERATIONS.items() if row.allows_shredded_keys} == {
+        SHRED_KEY_OPERATION,
+        DESCRIBE_SHREDDING_OPERATION,
+    }
 
 
 def test_aliases_of_a_shredded_key_are_free(service: SimulatedService, key_id: KeyId) -> None:
@@ -146,7 +149,7 @@ def test_shredding_needs_its_own_permission(service: SimulatedService, key_id: K
     with refused("AccessDeniedException"):
         shred(service, key_id)
     with refused("AccessDeniedException"):
-        service.call(SHRED_KEY, OTHER_ACCOUNT, key_id=f"arn:aws:kms:{REGION}:{ACCOUNT}:key/{key_id}")
+        service.call(SHRED_KEY_OPERATION, OTHER_ACCOUNT, key_id=f"arn:aws:kms:{REGION}:{ACCOUNT}:key/{key_id}")
     assert not service.key_metadata(key_id).shredded
     with refused("NotFoundException"):
         shred(service, "12345678-1234-1234-1234-123456789012")
@@ -155,14 +158,14 @@ def test_shredding_needs_its_own_permission(service: SimulatedService, key_id: K
 @pytest.mark.parametrize(
     ("fate", "status"),
     [
-        (HolderStatus.HOLDS, "SHRED_PENDING"),
-        (HolderStatus.RENEWED, "SHRED_COMPLETE"),
-        (HolderStatus.OUTSTANDING, "SHRED_PENDING"),
-        (HolderStatus.DESTROYED, "SHRED_COMPLETE"),
+        (SealingKeyStatus.HOLDS, "SHRED_PENDING"),
+        (SealingKeyStatus.RENEWED, "SHRED_COMPLETE"),
+        (SealingKeyStatus.OUTSTANDING, "SHRED_PENDING"),
+        (SealingKeyStatus.DESTROYED, "SHRED_COMPLETE"),
     ],
 )
 def test_shredding_is_complete_when_nobody_can_have_the_domain_key(
-    service: SimulatedService, key_id: KeyId, fate: HolderStatus, status: str
+    service: SimulatedService, key_id: KeyId, fate: SealingKeyStatus, status: str
 ) -> None:
     """It is pending while the domain key is active or retired. Afterwards it depends on who held it."""
     assert described(service, key_id).shredding_status == "NONE"
@@ -207,7 +210,7 @@ def test_shredding_waits_for_earlier_domain_keys(service: SimulatedService, key_
         sealing=bytes(32),
         since=entry.added_version,
         until=entry.added_version + 1,
-        fate=HolderStatus.OUTSTANDING,
+        fate=SealingKeyStatus.OUTSTANDING,
     )
     record = service.records[key_id]
     moved = record.tokens[1][:2] + later.id + record.tokens[1][18:]
@@ -217,7 +220,7 @@ def test_shredding_waits_for_earlier_domain_keys(service: SimulatedService, key_
         service.vault.seal_metadata(encode_metadata(metadata)).head, {1: moved}, record.attachments
     )
     gone = DroppedKey(later.id, later.added_version, 9)
-    renewed = replace(holder, fate=HolderStatus.RENEWED, until=9)
+    renewed = replace(holder, fate=SealingKeyStatus.RENEWED, until=9)
     service.domain = replace(domain, version=9, dropped=(gone,), holders=(other, renewed))
     first = described(service, key_id)
     assert (first.shredding_status, first.awaited_domain_keys) == ("SHRED_PENDING", [entry.id.hex()])
@@ -225,7 +228,7 @@ def test_shredding_waits_for_earlier_domain_keys(service: SimulatedService, key_
     both = (gone, DroppedKey(entry.id, entry.added_version, 10))
     service.domain = replace(domain, version=10, domain_keys=(), dropped=both, holders=(other, renewed))
     assert described(service, key_id).shredding_status == "SHRED_PENDING"
-    service.domain = replace(service.domain, holders=(replace(other, fate=HolderStatus.DESTROYED), renewed))
+    service.domain = replace(service.domain, holders=(replace(other, fate=SealingKeyStatus.DESTROYED), renewed))
     assert described(service, key_id).shredding_status == "SHRED_COMPLETE"
 
 
@@ -259,7 +262,7 @@ def test_material_cannot_be_older_than_its_domain_key(service: SimulatedService,
         service.key_metadata(key_id).versions,
     )
     resting = {version.number: DomainKeyId(earlier.id)}
-    with pytest.raises(RecordError, match="older domain key"):
+    with pytest.raises(RecordError, match="had already been replaced"):
         compute_shredding_progress(
             service.key_metadata(key_id), resting, replace(service.domain, domain_keys=(earlier, entry))
         )
@@ -267,7 +270,7 @@ def test_material_cannot_be_older_than_its_domain_key(service: SimulatedService,
 
 def put_rule(service: SimulatedService, key_id: KeyId, **members: Any) -> Any:
     """Put a shredding rule."""
-    return service.call(PUT_SHREDDING_RULE, key_id=key_id, **members)
+    return service.call(PUT_SHREDDING_RULE_OPERATION, key_id=key_id, **members)
 
 
 def test_a_rule_shreds_a_key_by_age(service: SimulatedService, key_id: KeyId) -> None:
@@ -300,7 +303,9 @@ def test_a_rule_shreds_an_unused_key(service: SimulatedService, key_id: KeyId) -
         service.call("DescribeKey", key_id=key_id)
 
 
-@pytest.mark.parametrize(("operation", "members"), [(SHRED_KEY, {}), (PUT_SHREDDING_RULE, {"age_in_days": 400})])
+@pytest.mark.parametrize(
+    ("operation", "members"), [(SHRED_KEY_OPERATION, {}), (PUT_SHREDDING_RULE_OPERATION, {"age_in_days": 400})]
+)
 def test_a_primary_key_with_replicas_cannot_be_shredded(
     service: SimulatedService, operation: str, members: dict[str, Any]
 ) -> None:
@@ -329,7 +334,7 @@ def test_a_rule_can_be_described_replaced_and_deleted(service: SimulatedService,
     assert described(service, key_id).rule.age_in_days is None
     put_rule(service, key_id, age_in_days=500)
     assert described(service, key_id).rule.unused_in_days is None
-    assert service.call(DELETE_SHREDDING_RULE, key_id=key_id).key_id == told.key_id
+    assert service.call(DELETE_SHREDDING_RULE_OPERATION, key_id=key_id).key_id == told.key_id
     assert service.authorizer.permissions[-1] == ("kms:CancelKeyDeletion", told.key_id)
     after = described(service, key_id)
     assert (after.rule, after.due_date) == (None, None)
@@ -377,6 +382,6 @@ def test_a_shredded_key_has_no_rule(service: SimulatedService, key_id: KeyId) ->
     put_rule(service, key_id, age_in_days=90)
     shred(service, key_id)
     assert described(service, key_id).rule is None
-    for operation in (PUT_SHREDDING_RULE, DELETE_SHREDDING_RULE):
+    for operation in (PUT_SHREDDING_RULE_OPERATION, DELETE_SHREDDING_RULE_OPERATION):
         with refused("NotFoundException"):
             service.call(operation, key_id=key_id)

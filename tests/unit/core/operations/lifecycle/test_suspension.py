@@ -8,13 +8,13 @@ from cryptography.hazmat.primitives.asymmetric.rsa import RSAPublicNumbers
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat, load_der_public_key
 from msgspec.structs import replace
 
-from keystead.core.domain.state import DroppedKey, HolderStatus
+from keystead.core.domain.state import DroppedKey, SealingKeyStatus
 from keystead.core.protocols.aws_json.extension import (
-    DESCRIBE_SUSPENSION,
-    PUT_SHREDDING_RULE,
-    REINSTATE_KEY,
-    SHRED_KEY,
-    SUSPEND_KEY,
+    DESCRIBE_SUSPENSION_OPERATION,
+    PUT_SHREDDING_RULE_OPERATION,
+    REINSTATE_KEY_OPERATION,
+    SHRED_KEY_OPERATION,
+    SUSPEND_KEY_OPERATION,
 )
 from keystead.errors import RecordError
 from keystead.identifiers import KeyId
@@ -42,12 +42,12 @@ def key_id(service: SimulatedService) -> KeyId:
 
 def suspend(service: SimulatedService, key_id: str) -> Any:
     """Suspend a key to Alice's public key."""
-    return service.call(SUSPEND_KEY, key_id=key_id, public_key=public_key())
+    return service.call(SUSPEND_KEY_OPERATION, key_id=key_id, public_key=public_key())
 
 
 def reinstate(service: SimulatedService, key_id: str, owner: str = "alice") -> Any:
     """Reinstate a key with a private key."""
-    return service.call(REINSTATE_KEY, key_id=key_id, private_key=private_key(owner))
+    return service.call(REINSTATE_KEY_OPERATION, key_id=key_id, private_key=private_key(owner))
 
 
 def test_the_private_key_reinstates_a_suspended_key(service: SimulatedService) -> None:
@@ -117,7 +117,7 @@ def test_a_wrong_private_key_is_refused(service: SimulatedService, key_id: KeyId
     suspend(service, key_id)
     before = service.records[key_id]
     with refused("ValidationException", f"1 validation error detected: PrivateKey is {what}"):
-        service.call(REINSTATE_KEY, key_id=key_id, private_key=private)
+        service.call(REINSTATE_KEY_OPERATION, key_id=key_id, private_key=private)
     assert service.records[key_id] == before
 
 
@@ -143,29 +143,29 @@ MODULUS = load_der_public_key(public_key()).public_numbers().n  # type: ignore[u
 def test_invalid_public_keys_are_refused(service: SimulatedService, key_id: KeyId, public: bytes) -> None:
     """No private key could reinstate the key."""
     with refused("ValidationException"):
-        service.call(SUSPEND_KEY, key_id=key_id, public_key=public)
+        service.call(SUSPEND_KEY_OPERATION, key_id=key_id, public_key=public)
     service.encrypt(key_id)
 
 
 def test_the_owner_can_decrypt_the_lock_locally(service: SimulatedService, key_id: KeyId) -> None:
     """The private key then never leaves the owner. The decrypted lock works for this suspension only."""
     suspend(service, key_id)
-    lock = bytes(service.call(DESCRIBE_SUSPENSION, key_id=key_id).lock)
+    lock = bytes(service.call(DESCRIBE_SUSPENSION_OPERATION, key_id=key_id).lock)
     lock_key = bytes(PrivateKey("RSA_3072", private_key()).decrypt("RSAES_OAEP_SHA_256", lock))
     for members in ({}, {"lock_key": lock_key, "private_key": private_key()}):
         with refused(
             "ValidationException", "1 validation error detected: Specify exactly one of LockKey and PrivateKey"
         ):
-            service.call(REINSTATE_KEY, key_id=key_id, **members)
+            service.call(REINSTATE_KEY_OPERATION, key_id=key_id, **members)
     with refused(
         "ValidationException",
         "1 validation error detected: LockKey is not the result of decrypting the Lock that DescribeSuspension returns",
     ):
-        service.call(REINSTATE_KEY, key_id=key_id, lock_key=bytes(32))
-    assert service.call(REINSTATE_KEY, key_id=key_id, lock_key=lock_key).key_state == "Enabled"
+        service.call(REINSTATE_KEY_OPERATION, key_id=key_id, lock_key=bytes(32))
+    assert service.call(REINSTATE_KEY_OPERATION, key_id=key_id, lock_key=lock_key).key_state == "Enabled"
     suspend(service, key_id)
     with refused("ValidationException"):
-        service.call(REINSTATE_KEY, key_id=key_id, lock_key=lock_key)
+        service.call(REINSTATE_KEY_OPERATION, key_id=key_id, lock_key=lock_key)
 
 
 def test_a_suspended_key_cannot_be_suspended_to_another_owner(service: SimulatedService, key_id: KeyId) -> None:
@@ -174,7 +174,7 @@ def test_a_suspended_key_cannot_be_suspended_to_another_owner(service: Simulated
         reinstate(service, key_id)
     suspend(service, key_id)
     with refused("KMSInvalidStateException", f"{service.key_metadata(key_id).arn} is suspended."):
-        service.call(SUSPEND_KEY, key_id=key_id, public_key=public_key("bob"))
+        service.call(SUSPEND_KEY_OPERATION, key_id=key_id, public_key=public_key("bob"))
     reinstate(service, key_id)
     suspend(service, key_id)
 
@@ -198,17 +198,17 @@ def test_keys_with_copies_elsewhere_cannot_be_suspended(service: SimulatedServic
 
 def test_keys_with_a_rule_by_disuse_cannot_be_suspended(service: SimulatedService, key_id: KeyId) -> None:
     """They would be shredded before the owner returns. Rules by age are allowed."""
-    service.call(PUT_SHREDDING_RULE, key_id=key_id, unused_in_days=400)
+    service.call(PUT_SHREDDING_RULE_OPERATION, key_id=key_id, unused_in_days=400)
     with refused(
         "KMSInvalidStateException",
         f"{service.key_metadata(key_id).arn} has a rule that shreds it when unused. "
         "Delete the shredding rule before suspending it.",
     ):
         suspend(service, key_id)
-    service.call(PUT_SHREDDING_RULE, key_id=key_id, age_in_days=400)
+    service.call(PUT_SHREDDING_RULE_OPERATION, key_id=key_id, age_in_days=400)
     suspend(service, key_id)
     with refused("KMSInvalidStateException", f"{service.key_metadata(key_id).arn} is suspended."):
-        service.call(PUT_SHREDDING_RULE, key_id=key_id, unused_in_days=400)
+        service.call(PUT_SHREDDING_RULE_OPERATION, key_id=key_id, unused_in_days=400)
 
 
 def test_suspending_and_reinstating_need_permissions(service: SimulatedService, key_id: KeyId) -> None:
@@ -219,7 +219,7 @@ def test_suspending_and_reinstating_need_permissions(service: SimulatedService, 
         suspend(service, key_id)
     service.authorizer.denied = {"keystead:ReinstateKey"}
     with refused("AccessDeniedException"):
-        service.call(SUSPEND_KEY, OTHER_ACCOUNT, key_id=arn, public_key=public_key())
+        service.call(SUSPEND_KEY_OPERATION, OTHER_ACCOUNT, key_id=arn, public_key=public_key())
     suspend(service, key_id)
     with refused("AccessDeniedException"):
         reinstate(service, key_id)
@@ -242,21 +242,22 @@ def test_a_suspended_key_can_be_deleted_and_shredded(service: SimulatedService, 
     service.call("CancelKeyDeletion", key_id=key_id)
     assert reinstate(service, key_id).key_state == "Disabled"
     suspend(service, key_id)
-    service.call(SHRED_KEY, key_id=key_id)
+    service.call(SHRED_KEY_OPERATION, key_id=key_id)
     with refused("NotFoundException"):
         reinstate(service, key_id)
 
 
 @pytest.mark.parametrize(
-    ("fate", "status"), [(HolderStatus.RENEWED, "SUSPEND_COMPLETE"), (HolderStatus.OUTSTANDING, "SUSPEND_PENDING")]
+    ("fate", "status"),
+    [(SealingKeyStatus.RENEWED, "SUSPEND_COMPLETE"), (SealingKeyStatus.OUTSTANDING, "SUSPEND_PENDING")],
 )
 def test_describe_suspension_reports_usable_copies(
-    service: SimulatedService, key_id: KeyId, fate: HolderStatus, status: str
+    service: SimulatedService, key_id: KeyId, fate: SealingKeyStatus, status: str
 ) -> None:
     """Older copies may decrypt as long as their domain key exists."""
 
     def described() -> Any:
-        return service.call(DESCRIBE_SUSPENSION, key_id=key_id)
+        return service.call(DESCRIBE_SUSPENSION_OPERATION, key_id=key_id)
 
     none = described()
     assert (none.suspension_status, none.awaited_domain_keys, none.holders) == ("NONE", [], [])

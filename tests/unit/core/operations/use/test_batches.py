@@ -7,9 +7,9 @@ from msgspec.structs import replace
 
 from keystead.core.protocols.aws_json.decoding import decode_request
 from keystead.core.protocols.aws_json.extension import (
-    DECRYPT_BATCH,
-    ENCRYPT_BATCH,
-    GENERATE_DATA_KEY_BATCH,
+    DECRYPT_BATCH_OPERATION,
+    ENCRYPT_BATCH_OPERATION,
+    GENERATE_DATA_KEY_BATCH_OPERATION,
     DataKeyToGenerate,
     ItemToDecrypt,
     ItemToEncrypt,
@@ -38,7 +38,7 @@ def service() -> SimulatedService:
 def encrypt(service: SimulatedService, key_id: str, *items: tuple[bytes, dict[str, str] | None], **of: Any) -> Any:
     """Encrypt these plaintexts with their contexts."""
     listed = [ItemToEncrypt(plaintext=plaintext, encryption_context=context) for plaintext, context in items]
-    return service.call(ENCRYPT_BATCH, of.get("account", ACCOUNT), key_id=key_id, items=listed)
+    return service.call(ENCRYPT_BATCH_OPERATION, of.get("account", ACCOUNT), key_id=key_id, items=listed)
 
 
 def test_single_requests_open_what_a_batch_encrypted_and_the_reverse(service: SimulatedService) -> None:
@@ -53,10 +53,10 @@ def test_single_requests_open_what_a_batch_encrypted_and_the_reverse(service: Si
         ItemToDecrypt(ciphertext_blob=second, encryption_context=BLUE),
         ItemToDecrypt(ciphertext_blob=service.encrypt(key_id, b"three")),
     ]
-    opened = service.call(DECRYPT_BATCH, key_id=key_id, items=items)
+    opened = service.call(DECRYPT_BATCH_OPERATION, key_id=key_id, items=items)
     assert [bytes(item.plaintext) for item in opened.items] == [b"two", b"three"]
     items[0] = replace(items[0], key_id=service.key_metadata(key_id).arn)  # the same key, named in another way
-    opened = service.call(DECRYPT_BATCH, items=items)
+    opened = service.call(DECRYPT_BATCH_OPERATION, items=items)
     assert [bytes(item.plaintext) for item in opened.items] == [b"two", b"three"]
 
 
@@ -64,7 +64,7 @@ def test_data_keys_differ_and_decrypt(service: SimulatedService) -> None:
     """They have the size that the batch names."""
     key_id = service.create()
     items = [DataKeyToGenerate(), DataKeyToGenerate(encryption_context=BLUE)]
-    made = service.call(GENERATE_DATA_KEY_BATCH, key_id=key_id, items=items, number_of_bytes=20).items
+    made = service.call(GENERATE_DATA_KEY_BATCH_OPERATION, key_id=key_id, items=items, number_of_bytes=20).items
     assert len({bytes(item.plaintext) for item in made}) == 2
     assert service.decrypt(bytes(made[1].ciphertext_blob), encryption_context=BLUE) == bytes(made[1].plaintext)
     assert len(made[0].plaintext) == 20
@@ -79,7 +79,7 @@ def test_a_failed_item_affects_no_other(service: SimulatedService) -> None:
         ItemToDecrypt(ciphertext_blob=service.encrypt(key_id), encryption_context=BLUE),
         ItemToDecrypt(ciphertext_blob=b"rubbish"),
     ]
-    found = service.call(DECRYPT_BATCH, key_id=key_id, items=items).items
+    found = service.call(DECRYPT_BATCH_OPERATION, key_id=key_id, items=items).items
     codes = [None, "IncorrectKeyException", "InvalidCiphertextException", "InvalidCiphertextException"]
     assert [item.error_code for item in found] == codes
     assert [item.plaintext is None for item in found] == [False, True, True, True]
@@ -96,23 +96,27 @@ def test_each_item_may_be_for_another_key(service: SimulatedService) -> None:
     keys = [service.create() for _ in range(3)]
     items = [ItemToEncrypt(plaintext=b"x", key_id=key) for key in (*keys[1:], "alias/nothing", None)]
     arns = [service.key_metadata(key).arn for key in keys]
-    done = service.call(ENCRYPT_BATCH, key_id=keys[0], items=[*items, ItemToEncrypt(plaintext=b"x", key_id=arns[0])])
+    done = service.call(
+        ENCRYPT_BATCH_OPERATION, key_id=keys[0], items=[*items, ItemToEncrypt(plaintext=b"x", key_id=arns[0])]
+    )
     assert (done.key_id, [item.key_id for item in done.items]) == (arns[0], [arns[1], arns[2], None, None, arns[0]])
     assert [item.error_code for item in done.items] == [None, None, "NotFoundException", None, None]
     sealed = [ItemToDecrypt(ciphertext_blob=bytes(item.ciphertext_blob)) for item in done.items if not item.error_code]
-    opened = service.call(DECRYPT_BATCH, items=sealed)
+    opened = service.call(DECRYPT_BATCH_OPERATION, items=sealed)
     assert (opened.key_id, [item.key_id for item in opened.items]) == (None, [arns[1], arns[2], arns[0], arns[0]])
-    assert service.call(ENCRYPT_BATCH, items=items[3:]).items[0].error_code == "ValidationException"
+    assert service.call(ENCRYPT_BATCH_OPERATION, items=items[3:]).items[0].error_code == "ValidationException"
     service.default_key = keys[2]
-    assert service.call(ENCRYPT_BATCH, items=items[3:]).key_id == arns[2]
+    assert service.call(ENCRYPT_BATCH_OPERATION, items=items[3:]).key_id == arns[2]
 
 
 def test_a_batch_names_up_to_64_keys(service: SimulatedService) -> None:
     """Every one needs its record in the frame."""
     items = [ItemToEncrypt(plaintext=b"x", key_id=f"alias/{number}") for number in range(65)]
-    assert {one.error_code for one in service.call(ENCRYPT_BATCH, items=items[1:]).items} == {"NotFoundException"}
+    assert {one.error_code for one in service.call(ENCRYPT_BATCH_OPERATION, items=items[1:]).items} == {
+        "NotFoundException"
+    }
     with refused("ValidationException"):
-        service.call(ENCRYPT_BATCH, items=items)
+        service.call(ENCRYPT_BATCH_OPERATION, items=items)
 
 
 def test_records_of_keys_that_no_item_names_are_refused(service: SimulatedService) -> None:
@@ -141,7 +145,7 @@ def test_a_malformed_ciphertext_hides_no_other_of_its_key(service: SimulatedServ
     sealed = service.encrypt(service.create())
     cut = ItemToDecrypt(ciphertext_blob=sealed[:30])
     whole = ItemToDecrypt(ciphertext_blob=sealed)
-    done = service.call(DECRYPT_BATCH, items=[cut, whole, cut, whole, cut]).items
+    done = service.call(DECRYPT_BATCH_OPERATION, items=[cut, whole, cut, whole, cut]).items
     assert [item.error_code for item in done] == [
         *["InvalidCiphertextException", None] * 2,
         "InvalidCiphertextException",
@@ -186,7 +190,9 @@ def test_secrets_are_wiped_if_the_batch_breaks_off(service: SimulatedService, mo
 
     monkeypatch.setattr(service.vault, "generate_random", break_off)
     with pytest.raises(RecordError):
-        service.call(GENERATE_DATA_KEY_BATCH, key_id=key_id, items=[DataKeyToGenerate()] * 2, key_spec="AES_256")
+        service.call(
+            GENERATE_DATA_KEY_BATCH_OPERATION, key_id=key_id, items=[DataKeyToGenerate()] * 2, key_spec="AES_256"
+        )
     assert made == [bytearray(32)]
 
 
@@ -205,4 +211,4 @@ def test_secrets_are_wiped_if_the_batch_breaks_off(service: SimulatedService, mo
 def test_invalid_batches_are_refused_whole(items: str, code: str) -> None:
     """Before anything is encrypted."""
     with refused(code):
-        decode_request(ENCRYPT_BATCH, f'{{"KeyId":"alias/a","Items":{items}}}'.encode())
+        decode_request(ENCRYPT_BATCH_OPERATION, f'{{"KeyId":"alias/a","Items":{items}}}'.encode())

@@ -6,7 +6,7 @@ import pytest
 
 from keystead.core.keys.record import KeyTransaction
 from keystead.core.protocols.aws_json import shapes
-from keystead.core.protocols.aws_json.extension import REKEY, REKEY_BATCH, ItemToReKey
+from keystead.core.protocols.aws_json.extension import REKEY_BATCH_OPERATION, REKEY_OPERATION, ItemToReKey
 from keystead.identifiers import KeyId, key_arn
 from tests.simulators.key_stores import HSM_STORE_PARAMETERS, XKS_STORE_PARAMETERS, simulated_key_stores
 from tests.simulators.operations import ACCOUNT, OTHER_ACCOUNT, REGION, SimulatedService, refused
@@ -35,7 +35,7 @@ def rekey(service: SimulatedService, old: KeyId, new: str, account: Any = ACCOUN
     sealed = service.encrypt(old, encryption_context=CONTEXT)
     service.authorizer.asked.clear()
     fields = {"ciphertext_blob": sealed, "encryption_context": CONTEXT, "new_key_id": new}
-    return service.call(REKEY, account, **fields | members)
+    return service.call(REKEY_OPERATION, account, **fields | members)
 
 
 def asked(service: SimulatedService) -> set[tuple[str, str]]:
@@ -161,7 +161,7 @@ def test_data_in_the_hsms_moves_to_a_key_in_the_hsms(service: SimulatedService) 
     old = service.create(policy=POLICY, origin="AWS_CLOUDHSM", custom_key_store_id="hsm")
     service.authorizer.denied = {AWAY}
     new = KeyId(rekey(service, old, "alias/new").new_key_id.rpartition("/")[2])
-    assert service.key_metadata(new).is_in_hsms
+    assert service.key_metadata(new).is_in_domain_hsms
     place = [action for action, _ in service.authorizer.permissions].index("kms:CreateKey")
     assert service.authorizer.conditions(place)["kms:keyorigin"] == "AWS_CLOUDHSM"
     rekey(service, old, new)
@@ -196,7 +196,7 @@ def test_a_key_may_be_its_own_successor(service: SimulatedService, old: KeyId) -
     sealed = service.encrypt(old)
     service.call("RotateKeyOnDemand", key_id=old)
     service.authorizer.denied = {AWAY}
-    done = service.call(REKEY, ciphertext_blob=sealed, old_key_id=old, new_key_id=old)
+    done = service.call(REKEY_OPERATION, ciphertext_blob=sealed, old_key_id=old, new_key_id=old)
     assert service.call("Decrypt", ciphertext_blob=done.ciphertext_blob).key_material_id == (
         service.key_metadata(old).newest_version.material_id.hex()
     )
@@ -247,7 +247,7 @@ def test_a_batch_makes_one_key_for_all(service: SimulatedService, old: KeyId) ->
     sealed = [b"rubbish", service.encrypt(old), service.encrypt(other), service.encrypt(old)]
     service.authorizer.denied = {AWAY}
     items = [ItemToReKey(ciphertext_blob=one) for one in sealed]
-    done = service.call(REKEY_BATCH, new_key_id="alias/new", items=items)
+    done = service.call(REKEY_BATCH_OPERATION, new_key_id="alias/new", items=items)
     assert service.result is not None
     used = {key.metadata.arn for use in service.result.uses for key in use.keys}
     assert used == {done.key_id, *(service.key_metadata(key).arn for key in (old, other))}
@@ -264,7 +264,7 @@ def test_both_keys_were_used(service: SimulatedService, old: KeyId) -> None:
     new = service.create(policy=POLICY, tags=TAGS)
     sealed = service.encrypt(old)
     service.clock += 86_400_000
-    service.call(REKEY, ciphertext_blob=sealed, new_key_id=new)
+    service.call(REKEY_OPERATION, ciphertext_blob=sealed, new_key_id=new)
     assert service.result is not None
     assert isinstance(service.result.change, KeyTransaction)
     for key in (old, new):

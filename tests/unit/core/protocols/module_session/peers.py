@@ -3,7 +3,7 @@
 from collections.abc import Callable
 
 from keystead.core.protocols.module_session.connection import ModuleSideConnection
-from keystead.core.protocols.module_session.handshake import Session, SessionOffer, create_hello
+from keystead.core.protocols.module_session.handshake import PendingHandshake, Session, create_hello
 from keystead.core.protocols.module_session.messages import (
     UNSOLICITED_CALL_NUMBER,
     Attach,
@@ -40,7 +40,7 @@ class Peers:
         """Return a connection after the greeting."""
         return Wire(self, module or self.modules[0])
 
-    def offer(self, wire: "Wire") -> SessionOffer:
+    def offer(self, wire: "Wire") -> PendingHandshake:
         """Return a hello for the greeting on this connection."""
         identity = self.domain.identity
         return create_hello(

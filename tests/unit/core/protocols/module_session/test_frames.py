@@ -15,7 +15,7 @@ from keystead.core.protocols.module_session.connection import ModuleSideConnecti
 from keystead.core.protocols.module_session.frame import (
     FRAME_HEADER_BYTES,
     MAX_FRAMES_PER_CONNECTION,
-    ConnectionAddress,
+    ConnectionIdentity,
     Direction,
     FrameSender,
     create_module_endpoint,
@@ -85,7 +85,7 @@ def test_a_module_needs_only_the_operator_s_messages() -> None:
     owner, key = peers.modules[1].opened(attach.request.operator_key_token)
     wire.near.receive(encode_reply(attach.number, AttachResponse(owner.expires)))
     frame = wire.near.seal(b"request")
-    far = create_module_endpoint(key, ConnectionAddress.from_greeting(wire.far.greeting, attach.request.client_nonce))
+    far = create_module_endpoint(key, ConnectionIdentity.from_greeting(wire.far.greeting, attach.request.client_nonce))
     assert far.receiver.open(frame) == b"request"
 
 
@@ -340,7 +340,7 @@ def test_the_number_of_frames_is_limited() -> None:
     peers = Peers()
     wire = peers.attached()
     session = wire.session
-    route = ConnectionAddress.from_greeting(wire.far.greeting, wire.client_nonce)
+    route = ConnectionIdentity.from_greeting(wire.far.greeting, wire.client_nonce)
     cipher = route.derive_cipher(session.key.view, Direction.REQUEST)
     sender = FrameSender(cipher, route.build_header(Direction.REQUEST), MAX_FRAMES_PER_CONNECTION - 1)
     sender.seal(b"last")
@@ -405,7 +405,7 @@ def test_a_refused_attach_leaves_the_connection_greeted() -> None:
     _carries_no_frame(wire.near)
     wire.near.receive(encode_reply(call.number, ErrorResponse(SessionExpired.number, "")))
     _carries_no_frame(wire.near)
-    assert wire.near.state is operator_connection.OperatorState.GREETED
+    assert wire.near.state is operator_connection.OperatorConnectionState.GREETED
     wire.attach(session, bytes(16))
 
 
@@ -431,16 +431,16 @@ def test_every_state_can_end() -> None:
     """A connection can be lost in any state, and stays closed."""
     for far in connection.ConnectionState:
         assert connection.TRANSITIONS[far, connection.ConnectionTransition.END] is connection.ConnectionState.CLOSED
-    for near in operator_connection.OperatorState:
+    for near in operator_connection.OperatorConnectionState:
         assert (
-            operator_connection.TRANSITIONS[near, operator_connection.OperatorEvent.END]
-            is operator_connection.OperatorState.CLOSED
+            operator_connection.TRANSITIONS[near, operator_connection.OperatorConnectionEvent.END]
+            is operator_connection.OperatorConnectionState.CLOSED
         )
     out_of_far = {after for (state, _), after in connection.TRANSITIONS.items() if state.value == "closed"}
     out_of_near = {after for (state, _), after in operator_connection.TRANSITIONS.items() if state.value == "closed"}
     assert (out_of_far, out_of_near) == (
         {connection.ConnectionState.CLOSED},
-        {operator_connection.OperatorState.CLOSED},
+        {operator_connection.OperatorConnectionState.CLOSED},
     )
 
 

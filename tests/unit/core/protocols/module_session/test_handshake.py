@@ -9,8 +9,8 @@ from hypothesis import strategies as st
 
 from keystead.core.protocols.module_session.handshake import (
     MAX_CLOCK_SKEW_MS,
+    PendingHandshake,
     Session,
-    SessionOffer,
     VerifiedHello,
     create_hello,
     verify_hello,
@@ -39,7 +39,7 @@ from tests.unit.core.protocols.module_session.peers import NOW, Peers, Wire
 PEERS = Peers()
 
 
-def admitted(offered: SessionOffer, greeting: Greeting, now: int = NOW) -> VerifiedHello:
+def admitted(offered: PendingHandshake, greeting: Greeting, now: int = NOW) -> VerifiedHello:
     """Let the module verify the hello."""
     return verify_hello(offered.hello, greeting, PEERS.modules[0].operators, now)
 
@@ -84,7 +84,7 @@ def test_no_hello_to_another_domain() -> None:
         _offer(PEERS.connect().far.greeting, DomainId(bytes(32)))
 
 
-def _offer(greeting: Greeting, domain: DomainId) -> SessionOffer:
+def _offer(greeting: Greeting, domain: DomainId) -> PendingHandshake:
     identity = PEERS.domain.identity
     ephemeral = RecipientKey.generate(PEERS.randomness)
     return create_hello(identity.key, identity.operator, domain, greeting, ephemeral, bytes(16), NOW)
@@ -148,11 +148,11 @@ def test_a_hello_signed_with_another_key_is_refused() -> None:
         admitted(offered, wire.far.greeting)
 
 
-def _accept(wire: Wire, offered: SessionOffer) -> bytes:
+def _accept(wire: Wire, offered: PendingHandshake) -> bytes:
     return wire.module.negotiate(Negotiate(offered.hello), wire.far.greeting).accept
 
 
-def _session(offered: SessionOffer, accept: bytes, now: int = NOW) -> Session:
+def _session(offered: PendingHandshake, accept: bytes, now: int = NOW) -> Session:
     return offered.verify_accept(accept, PEERS.members, now)
 
 
@@ -214,7 +214,7 @@ def test_a_replayed_hello_does_not_reveal_the_session_key() -> None:
     """It opens only with the private key of the hello."""
     wire = PEERS.connect()
     offered = PEERS.offer(wire)
-    thief = SessionOffer(
+    thief = PendingHandshake(
         hello=offered.hello,
         operator=offered.operator,
         module=ModuleId(offered.module),
@@ -251,7 +251,7 @@ def test_a_flipped_bit_is_refused(data: st.DataObject) -> None:
         _both(wire, offered, bytes(hello), bytes(accept))
 
 
-def _both(wire: Wire, offered: SessionOffer, hello: bytes, accept: bytes) -> None:
+def _both(wire: Wire, offered: PendingHandshake, hello: bytes, accept: bytes) -> None:
     verify_hello(hello, wire.far.greeting, PEERS.modules[0].operators, NOW)
     _session(offered, accept)
 

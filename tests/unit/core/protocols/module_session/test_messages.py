@@ -9,10 +9,11 @@ from hypothesis import strategies as st
 
 from keystead.core.domain.release import AbandonmentProof
 from keystead.core.domain.state import RootSecretStorageKind
-from keystead.core.keys.record import AliasChange, KeyChange, KeyRecord, KeyTransaction, TokenChange
+from keystead.core.keys.record import AliasChange, KeyChange, KeyRecord, KeyTokenChange, KeyTransaction
 from keystead.core.protocols.key_store_requests import KeyBinding
 from keystead.core.protocols.module_session import messages, work
 from keystead.core.protocols.module_session.messages import (
+    AbandonConfirmationResponse,
     AdoptGenesis,
     ApplyReplication,
     ApplyReplicationResponse,
@@ -20,15 +21,14 @@ from keystead.core.protocols.module_session.messages import (
     AttachResponse,
     AttestDestruction,
     AttestDue,
-    BoundKeysReport,
-    DestructionResponse,
     DiscardDamage,
     DiscardDamageResponse,
     DiskSpace,
+    DomainTokenResponse,
     EndDue,
     ErrorResponse,
     ExpiryStatementsResponse,
-    ExportedRandomKey,
+    ExportedTokenKeyResponse,
     ExportRandomKey,
     FindDamage,
     FindDamageResponse,
@@ -40,19 +40,18 @@ from keystead.core.protocols.module_session.messages import (
     ImportRandomKey,
     Ingest,
     InstallationResponse,
+    InstallPromiseResponse,
+    KeyStoreKeyStatesResponse,
     MakeOffer,
     Negotiate,
-    OfferResponse,
     PendingReplicationResponse,
-    PromiseResponse,
     PromiseSuccessor,
     Propose,
+    ProposedSealingKeyResponse,
     PublicIdentity,
     ReadAlarm,
     ReadDiskSpace,
     ReadPromised,
-    ReceiptResponse,
-    ReleaseResponse,
     ReleaseSuccessor,
     ReportBoundKeys,
     Request,
@@ -60,11 +59,12 @@ from keystead.core.protocols.module_session.messages import (
     RotateDue,
     ScheduledDeletionResponse,
     ScheduledRotationResponse,
+    SealingKeyDestructionResponse,
     SessionResponse,
+    ShreddingReceiptResponse,
     SignGenesis,
     SignReceipt,
     TamperAlarmResponse,
-    TokenResponse,
     UseFormatLevel,
     WriteReplication,
     WriteReplicationResponse,
@@ -78,7 +78,7 @@ from keystead.core.protocols.module_session.work import (
     WorkItem,
     WorkItemResult,
 )
-from keystead.errors import REFUSALS_BY_NUMBER, FormatError, Refusal, WrongBody
+from keystead.errors import REFUSAL_CLASSES_BY_WIRE_CODE, FormatError, Refusal, WrongBody
 from keystead.identifiers import AccountId, AliasName, DomainId, DomainKeyId, KeyId, ModuleId, OperatorId, Region
 
 REQUESTS: list[Request] = [
@@ -118,24 +118,24 @@ ANSWERS: list[Response] = [
     Greeting(ModuleId(bytes(16)), bytes(16), bytes(16), DomainId(bytes(32)), 7, bytes(32), bytes(32)),
     PublicIdentity(bytes(32), b"mldsa", b"sealing", RootSecretStorageKind.FILE, "fingerprint"),
     GenesisSignatureResponse(b"signature"),
-    TokenResponse(b"token"),
-    PromiseResponse(b"promise"),
-    ReleaseResponse(b"release"),
-    OfferResponse(b"offer"),
-    DestructionResponse(b"attestation"),
-    ReceiptResponse(b"body", b"signature"),
+    DomainTokenResponse(b"token"),
+    InstallPromiseResponse(b"promise"),
+    AbandonConfirmationResponse(b"release"),
+    ProposedSealingKeyResponse(b"offer"),
+    SealingKeyDestructionResponse(b"attestation"),
+    ShreddingReceiptResponse(b"body", b"signature"),
     ExpiryStatementsResponse((b"statement", b"")),
     ScheduledDeletionResponse(KeyTransaction(())),
     ScheduledRotationResponse((KeyTransaction(()), None)),
     TamperAlarmResponse(ModuleId(bytes(16)), bytes(16), 3, "the metadata record does not open"),
     DiskSpace(ModuleId(bytes(16)), 10, 90, 2**40),
-    ExportedRandomKey(b"sealed"),
-    messages.ForwardedChanges((KeyTransaction(()),), 7),
+    ExportedTokenKeyResponse(b"sealed"),
+    messages.ForwardedKeyChangesResponse((KeyTransaction(()),), 7),
     PendingReplicationResponse((True, False)),
     WriteReplicationResponse(KeyTransaction(())),
     WriteReplicationResponse(None, {Region("us-west-2"): b"letter"}),
     ApplyReplicationResponse(None, b"reply"),
-    BoundKeysReport(b"order"),
+    KeyStoreKeyStatesResponse(b"order"),
     FindDamageResponse("arn", (1, 2)),
     FindDamageResponse(None),
     DiscardDamageResponse(KeyTransaction(())),
@@ -156,7 +156,7 @@ CHANGE = KeyTransaction(
             b"",
             b"head",
             DomainKeyId(bytes(16)),
-            (TokenChange(1, DomainKeyId(bytes(16)), b"token"),),
+            (KeyTokenChange(1, DomainKeyId(bytes(16)), b"token"),),
             {"tags": b"[]"},
         ),
     ),
@@ -193,10 +193,10 @@ def test_every_message_is_tested() -> None:
     assert {type(one) for one in ANSWERS} == set(get_args(Response))
 
 
-@pytest.mark.parametrize("number", sorted(REFUSALS_BY_NUMBER))
+@pytest.mark.parametrize("number", sorted(REFUSAL_CLASSES_BY_WIRE_CODE))
 def test_a_refusal_keeps_its_type(number: int) -> None:
     """The operator raises the module's exception."""
-    raised = REFUSALS_BY_NUMBER[number]("why")
+    raised = REFUSAL_CLASSES_BY_WIRE_CODE[number]("why")
     error = messages.build_error_response(raised).to_exception()
     assert (type(error), str(error)) == (type(raised), "why")
 
@@ -213,7 +213,7 @@ def test_an_answer_of_the_wrong_type_is_refused() -> None:
         GenesisSignatureResponse, GenesisSignatureResponse(b"signature")
     ) == GenesisSignatureResponse(b"signature")
     with pytest.raises(FormatError):
-        messages.expect_response(GenesisSignatureResponse, PromiseResponse(b"promise"))
+        messages.expect_response(GenesisSignatureResponse, InstallPromiseResponse(b"promise"))
 
 
 def test_other_kinds_and_versions_are_refused() -> None:
@@ -249,9 +249,9 @@ def test_a_malformed_call_is_refused(encoded: bytes) -> None:
 
 def test_work_round_trips() -> None:
     """It starts with its kind."""
-    encoded = work.encode_work(WORK)
-    assert encoded[0] == work.get_content_kind(encoded) == work.WORK_FRAME_TYPE
-    assert work.decode_work(encoded) == WORK
+    encoded = work.encode_request_frame(WORK)
+    assert encoded[0] == work.get_content_kind(encoded) == work.KMS_REQUEST_FRAME_TYPE
+    assert work.decode_request_frame(encoded) == WORK
 
 
 def test_shared_records_are_included_once() -> None:
@@ -298,15 +298,15 @@ def test_the_size_of_work_is_limited() -> None:
 
 def test_outcomes_round_trip() -> None:
     """They are encoded to a buffer that can be wiped."""
-    encoded = work.encode_outcomes(OUTCOMES)
+    encoded = work.encode_response_frame(OUTCOMES)
     assert isinstance(encoded, bytearray)
-    assert work.decode_outcomes(encoded) == OUTCOMES
+    assert work.decode_response_frame(encoded) == OUTCOMES
 
 
 def test_bodies_can_be_buffers() -> None:
     """So that the module can wipe them."""
     outcome = WorkItemResult(bytes(32), "", None, bytearray(b"{}"))
-    assert work.decode_outcomes(work.encode_outcomes(ResponseFrame((outcome,)))).outcomes[0].body == b"{}"
+    assert work.decode_response_frame(work.encode_response_frame(ResponseFrame((outcome,)))).outcomes[0].body == b"{}"
 
 
 @given(st.lists(st.tuples(st.sampled_from([0, 1, 255, 256, 412, 65_535, 65_536]), st.booleans()), max_size=9))
@@ -315,7 +315,7 @@ def test_secret_bodies_are_encoded_like_others(bodies: list[tuple[int, bool]]) -
 
     def encoded(*, hidden: bool) -> bytearray:
         written = [(b"x" * size, secret and hidden) for size, secret in bodies]
-        return work.encode_outcomes(
+        return work.encode_response_frame(
             ResponseFrame(
                 tuple(
                     WorkItemResult(bytes(32), "", None, bytearray(body) if secret else body, CHANGE)
@@ -355,16 +355,16 @@ def test_secret_bodies_are_encoded_like_others(bodies: list[tuple[int, bool]]) -
 def test_invalid_work_is_refused(wrong: RequestFrame) -> None:
     """With an index that does not exist, or too many items."""
     with pytest.raises(FormatError):
-        work.decode_work(work.encode_work(wrong))
+        work.decode_request_frame(work.encode_request_frame(wrong))
 
 
-@pytest.mark.parametrize("content", [b"", b"\x00", b"\x02" + work.encode_work(WORK)[1:]])
+@pytest.mark.parametrize("content", [b"", b"\x00", b"\x02" + work.encode_request_frame(WORK)[1:]])
 def test_content_of_another_kind_is_refused(content: bytes) -> None:
     """For instance of a later version."""
     with pytest.raises(FormatError):
-        work.decode_work(content)
+        work.decode_request_frame(content)
     with pytest.raises(FormatError):
-        work.decode_outcomes(content)
+        work.decode_response_frame(content)
 
 
 @given(st.binary(max_size=400))
@@ -373,8 +373,8 @@ def test_garbage_is_refused_or_canonical(garbage: bytes) -> None:
     for prefix, decode in (
         (b"\x01\x01", messages.decode_call),
         (b"\x01\x01", messages.decode_reply),
-        (b"\x01", work.decode_work),
-        (b"\x01", work.decode_outcomes),
+        (b"\x01", work.decode_request_frame),
+        (b"\x01", work.decode_response_frame),
     ):
         try:
             decoded = decode(prefix + garbage)
@@ -386,10 +386,10 @@ def test_garbage_is_refused_or_canonical(garbage: bytes) -> None:
 @given(st.data())
 def test_a_flipped_bit_gives_another_value_or_a_refusal(data: st.DataObject) -> None:
     """No two encodings have the same meaning."""
-    encoded = bytearray(work.encode_work(WORK))
+    encoded = bytearray(work.encode_request_frame(WORK))
     bit = data.draw(st.integers(0, len(encoded) * 8 - 1))
     encoded[bit // 8] ^= 1 << bit % 8
     try:
-        assert work.decode_work(encoded) != WORK
+        assert work.decode_request_frame(encoded) != WORK
     except FormatError:
         return

@@ -28,7 +28,7 @@ def test_the_limit_holds_for_all_workers_together(limit: int) -> None:
         async def work() -> None:
             nonlocal begun
             while True:
-                await pace.admit(64)
+                await pace.acquire(64)
                 begun += 64
 
         workers = [asyncio.create_task(work()) for _ in range(4)]
@@ -48,7 +48,7 @@ def test_without_a_limit_nothing_waits() -> None:
     async def scenario() -> float:
         pace = clocked()
         for _ in range(1000):
-            await pace.admit(64)
+            await pace.acquire(64)
         return asyncio.get_running_loop().time()
 
     assert simulate(scenario, 1) == pytest.approx(0)

@@ -18,12 +18,12 @@ from keystead.identifiers import AccountId, DomainKeyId, KeyId, Region
 from keystead.primitives.digest import sha256
 from keystead.services.coordinator.domain_key_rotation.rewrapping import (
     IDLE_THRESHOLD_SECONDS,
-    KEYS_PER_FRAME_WHILE_IDLE,
+    KEYS_PER_BATCH_WHILE_IDLE,
     KEYS_PER_LISTING,
     Rewrapper,
     RewrapRateLimiter,
 )
-from keystead.services.coordinator.domain_key_rotation.rewrapping import KEYS_PER_FRAME_WHILE_BUSY as PAGE
+from keystead.services.coordinator.domain_key_rotation.rewrapping import KEYS_PER_BATCH_WHILE_BUSY as PAGE
 from tests.simulators.loop import SimLoop, simulate
 from tests.simulators.simulated_host import SettableClock, SimClock
 
@@ -271,5 +271,5 @@ def test_frames_grow_while_modules_are_idle() -> None:
     simulate(scenario, 1)
     under_way = 3  # pages that were made before it was known
     assert max(size for when, size in sizes if when < IDLE_THRESHOLD_SECONDS) == PAGE
-    assert max(size for _, size in sizes[comes - 5 : comes]) == KEYS_PER_FRAME_WHILE_IDLE
+    assert max(size for _, size in sizes[comes - 5 : comes]) == KEYS_PER_BATCH_WHILE_IDLE
     assert max(size for _, size in sizes[comes + under_way :]) == PAGE

@@ -19,7 +19,7 @@ from keystead.core.domain.state import Operator, Permission
 from keystead.core.domain_key_rotation.repository import RemainingKeyCounts
 from keystead.core.domain_key_rotation.rotation import RotationStage
 from keystead.core.keys.metadata import decode_metadata, encode_metadata
-from keystead.core.keys.record import KeyChange, KeyTransaction, TokenChange
+from keystead.core.keys.record import KeyChange, KeyTokenChange, KeyTransaction
 from keystead.core.protocols.coordination import (
     RotationAction,
     RotationCommandRequest,
@@ -31,7 +31,7 @@ from keystead.identifiers import DomainId, DomainKeyId, KeyId
 from keystead.primitives.digest import sha256
 from keystead.primitives.openssh import OperatorKey
 from keystead.services.coordinator.domain_key_rotation.orders import RotationHandler
-from keystead.services.coordinator.domain_key_rotation.rewrapping import KEYS_PER_FRAME_WHILE_BUSY
+from keystead.services.coordinator.domain_key_rotation.rewrapping import KEYS_PER_BATCH_WHILE_BUSY
 from keystead.services.coordinator.domain_key_rotation.rotator import POLL_INTERVAL_SECONDS
 from keystead.transport.modules.session_keeper import OperatorIdentity
 from tests.simulation.rotating import SESSION_RENEWAL_MS, RotationResources, start_rotation
@@ -57,7 +57,7 @@ class Rotating:
 
     async def order(self, action: RotationAction, limit: int = 0) -> RotationStatus:
         """Send an order and return the new status."""
-        return await self.handler.execute_order(await self.signed(action, limit))
+        return await self.handler.execute_rotation_command(await self.signed(action, limit))
 
     async def at(self, stage: str) -> RotationStatus:
         """Wait for a stage and return the status."""
@@ -98,7 +98,7 @@ class Rotating:
         key = front.create(Policy=SHREDDABLE_POLICY)
         front.answer("Keystead.ShredKey", {"KeyId": key}, front.records[key])
         sealed, state = front.records[key], self.world.state
-        tokens = tuple([TokenChange(number, state.newest_key_id, token) for number, token in sealed.tokens.items()])
+        tokens = tuple([KeyTokenChange(number, state.newest_key_id, token) for number, token in sealed.tokens.items()])
         change = KeyChange(key, ACCOUNT, REGION, b"", sealed.head, state.newest_key_id, tokens, sealed.attachments)
         await self.world.keys.apply(KeyTransaction((change,)))
         return key
@@ -268,22 +268,22 @@ def test_each_order_is_executed_once_and_for_its_rotation() -> None:
             await rotation.order(RotationAction.BEGIN)
         await rotation.install(AddDomainKey())
         begin = await rotation.signed(RotationAction.BEGIN)
-        await rotation.handler.execute_order(begin)
+        await rotation.handler.execute_rotation_command(begin)
         with pytest.raises(RotationDenied, match="has not ended"):
             await rotation.order(RotationAction.BEGIN)
         with pytest.raises(WrongDomain):
-            await rotation.handler.execute_order(
+            await rotation.handler.execute_rotation_command(
                 await rotation.signed(RotationAction.ABORT, domain=DomainId(bytes(32)))
             )
         pause = await rotation.signed(RotationAction.PAUSE)
-        assert (await rotation.handler.execute_order(pause)).paused
+        assert (await rotation.handler.execute_rotation_command(pause)).paused
         assert not (await rotation.order(RotationAction.RESUME)).paused
         with pytest.raises(RotationDenied, match="has changed since"):
-            await rotation.handler.execute_order(pause)
+            await rotation.handler.execute_rotation_command(pause)
         aborted = await rotation.order(RotationAction.ABORT)
         assert (aborted.stage, aborted.obstacles) == ("aborted", ())
         with pytest.raises(RotationDenied, match="is not the next one"):
-            await rotation.handler.execute_order(begin)
+            await rotation.handler.execute_rotation_command(begin)
         with pytest.raises(RotationDenied, match="no domain key rotation is in progress"):
             await rotation.order(RotationAction.PAUSE)
         assert (await rotation.order(RotationAction.BEGIN)).number == 2
@@ -296,11 +296,11 @@ def test_a_paused_or_aborted_rotation_stops_immediately(action: RotationAction, 
     """Frames in progress are stored, and no other frame starts."""
 
     async def scenario(world: CoordinationWorld) -> None:
-        rotation, keys = await rotating(world), 10 * KEYS_PER_FRAME_WHILE_BUSY
+        rotation, keys = await rotating(world), 10 * KEYS_PER_BATCH_WHILE_BUSY
         await rotation.install(AddDomainKey())
         await rotation.keep_records(keys)
         await rotation.order(RotationAction.BEGIN)
-        await rotation.order(RotationAction.THROTTLE, limit=KEYS_PER_FRAME_WHILE_BUSY)
+        await rotation.order(RotationAction.THROTTLE, limit=KEYS_PER_BATCH_WHILE_BUSY)
         await rotation.install(AddDomainKey())
         await rotation.at("resealing")
         await rotation.order(action)

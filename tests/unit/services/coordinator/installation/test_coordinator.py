@@ -8,7 +8,7 @@ from keystead.core.domain.change_request import AddDomainKey, AddOperator, Chang
 from keystead.core.domain.installation import SubmissionDecision
 from keystead.core.domain.quorum import OperatorThreshold, QuorumRules
 from keystead.core.domain.state import Operator, Permission
-from keystead.core.protocols.coordination import InstallTokenRequest, sign_submission
+from keystead.core.protocols.coordination import InstallTokenRequest, sign_install_token_request
 from keystead.errors import (
     FormatError,
     InstallationDenied,
@@ -195,7 +195,7 @@ def test_a_token_that_does_not_follow_is_denied() -> None:
         foreign = elsewhere.propose(AddDomainKey())
         officer = world.domain.operators["officer"].id
         with pytest.raises(InstallationDenied, match="does not follow"):
-            await world.install(sign_submission(foreign, officer, world.domain.keys["officer"]))
+            await world.install(sign_install_token_request(foreign, officer, world.domain.keys["officer"]))
         assert world.versions == [1, 1]
 
     run_coordination_scenario(scenario)
@@ -209,13 +209,13 @@ def test_only_operators_that_may_govern_or_carry_can_submit() -> None:
         domain = world.domain
         token, officer = world.request().token, domain.operators["officer"]
         with pytest.raises(UnknownOperator):
-            await world.install(sign_submission(token, type(officer.id)(bytes(16)), domain.keys["officer"]))
+            await world.install(sign_install_token_request(token, type(officer.id)(bytes(16)), domain.keys["officer"]))
         with pytest.raises(NotPermitted):
             await world.install(world.request(by="front-end"))
         with pytest.raises(SignatureError):
             await world.install(InstallTokenRequest(world.request().token, officer.id, world.request().signature))
         with pytest.raises(FormatError):
-            await world.install(sign_submission(b"no token", officer.id, domain.keys["officer"]))
+            await world.install(sign_install_token_request(b"no token", officer.id, domain.keys["officer"]))
         assert not world.tokens.submissions
 
     run_coordination_scenario(scenario)

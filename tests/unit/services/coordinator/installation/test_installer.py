@@ -12,7 +12,7 @@ from keystead.core.protocols.module_session.messages import (
     GenesisSignatureResponse,
     Greeting,
     InstallationResponse,
-    PromiseResponse,
+    InstallPromiseResponse,
     Response,
     decode_call,
     encode_reply,
@@ -27,7 +27,7 @@ from keystead.services.coordinator.installation.installer import (
     Installer,
 )
 from keystead.services.coordinator.installation.ledger import DomainTokenChain
-from keystead.services.security_module.state.root_slot import FileRootSlot
+from keystead.services.security_module.state.root_slot import FileRootSecretStorage
 from keystead.services.security_module.state.store import open_state_store
 from keystead.transport.modules.module_connection import ModuleConnection
 from tests.simulators.coordination import CoordinationWorld, KillableRepositories, run_coordination_scenario
@@ -82,7 +82,7 @@ async def trouble_with(world: CoordinationWorld, answer: Response | None, second
     ("answer", "trouble"),
     [
         (GenesisSignatureResponse(b"signature"), "unexpected answer"),
-        (PromiseResponse(b"no promise"), "not a keystead promise"),
+        (InstallPromiseResponse(b"no promise"), "not a keystead promise"),
     ],
     ids=["an answer of another kind", "no promise"],
 )
@@ -100,8 +100,10 @@ def test_another_members_promise_is_refused() -> None:
 
     async def scenario(world: CoordinationWorld) -> None:
         world.modules["module-2"].kill()
-        promise = world.hosts[0].module.membership.promise(world.request().token, None, world.domain.clock.now())
-        assert "not from a member" in await trouble_with(world, PromiseResponse(promise))
+        promise = world.hosts[0].module.membership.promise_to_install(
+            world.request().token, None, world.domain.clock.now()
+        )
+        assert "not from a member" in await trouble_with(world, InstallPromiseResponse(promise))
 
     run_coordination_scenario(scenario)
 
@@ -162,7 +164,7 @@ def test_a_module_without_state_gets_all_tokens_from_the_genesis_on() -> None:
         await world.install(world.request())
         world.modules["module-2"].kill()
         host = world.hosts[1]
-        state_store = open_state_store(FileRootSlot(host.disk, host.randomness), host.disk, host.randomness)
+        state_store = open_state_store(FileRootSecretStorage(host.disk, host.randomness), host.disk, host.randomness)
         state_store.record = None
         state_store.create()
         await world.start_module(1)
@@ -191,7 +193,7 @@ def test_unexpected_frames_and_promises_are_refused() -> None:
         with pytest.raises(FormatError):
             installer.on_response(ModuleConnection(installer), bytearray())
         with pytest.raises(PromiseMissing):
-            await coordinator.record_promise(world.hosts[0].module.identity.id, b"promise")
+            await coordinator.record_install_promise(world.hosts[0].module.identity.id, b"promise")
 
     run_coordination_scenario(scenario)
 
@@ -205,8 +207,8 @@ def test_late_answers_change_nothing() -> None:
         async def late() -> None:
             before = DomainVersionReference(1, bytes(32))
             await coordinator.record_installation(member, before)
-            await coordinator.record_release(member, b"release")
-            coordinator.record_statement(member, before, b"statement")
+            await coordinator.record_abandon_confirmation(member, b"release")
+            coordinator.record_install_confirmation(member, before, b"statement")
             coordinator.save_new_member_keys(before, b"", b"sealed")
             await coordinator.record_new_member_ready(member, before)
 

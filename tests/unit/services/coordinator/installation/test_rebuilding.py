@@ -13,7 +13,7 @@ from keystead.core.domain.installation import (
     TokenSubmission,
 )
 from keystead.identifiers import OperatorId
-from keystead.services.security_module.state.root_slot import FileRootSlot
+from keystead.services.security_module.state.root_slot import FileRootSecretStorage
 from keystead.services.security_module.state.store import open_state_store
 from tests.simulators.coordination import CoordinationWorld, run_coordination_scenario
 from tests.simulators.memory_domain_tokens import MemoryTokenRepository
@@ -31,7 +31,7 @@ async def begin(world: CoordinationWorld, module: int) -> None:
     """Delete a module's state except its identity key, so that it must install all tokens again."""
     host = world.hosts[module]
     world.modules[host.name].kill()
-    state_store = open_state_store(FileRootSlot(host.disk, host.randomness), host.disk, host.randomness)
+    state_store = open_state_store(FileRootSecretStorage(host.disk, host.randomness), host.disk, host.randomness)
     state_store.record = None
     state_store.create()
     await world.start_module(module)
@@ -86,7 +86,7 @@ def test_an_outdated_database_is_completed() -> None:
         await world.install(world.request())
         coordinator.kill()
         world.tokens = early
-        world.documents.withdraw()  # as when the last token was given up
+        world.documents.remove_pending_token()  # as when the last token was given up
         await world.start_coordinator()
         assert [one.token for one in await early.list_abandoned()] == [given_up]
         await goes_on(world)
@@ -125,7 +125,7 @@ def test_a_published_token_without_promises_is_not_installed() -> None:
 
     async def scenario(world: CoordinationWorld) -> None:
         request = world.request()
-        world.documents.publish(1, request.token, {})
+        world.documents.publish_installed_token(1, request.token, {})
         await world.start_coordinator()
         assert [event for event, _ in world.events] == ["documents_refused"]
         assert await world.tokens.list_accepted() == []

@@ -16,7 +16,7 @@ from keystead.primitives.labels import Label
 from keystead.primitives.secret import Secret
 from keystead.services.security_module.membership import tokens
 from keystead.services.security_module.membership.tokens import DOMAIN_KEY_BYTES
-from keystead.services.security_module.state.root_slot import FileRootSlot
+from keystead.services.security_module.state.root_slot import FileRootSecretStorage
 from keystead.services.security_module.state.store import open_state_store
 from tests.simulators.modules import ModuleDomain, ModuleHost
 from tests.simulators.simulated_host import PowerCut
@@ -69,7 +69,7 @@ def test_a_new_module_accepts_only_the_pinned_genesis() -> None:
         assert _refusal(stranger.call(messages.SignGenesis(domain.drafted))) == "NotPinned"
         assert _refusal(stranger.call(messages.AdoptGenesis(domain.genesis))) == "NotPinned"
         assert stranger.module.membership.has_no_domain
-        slot = FileRootSlot(stranger.disk, stranger.randomness)
+        slot = FileRootSecretStorage(stranger.disk, stranger.randomness)
         assert open_state_store(slot, stranger.disk, stranger.randomness).record is None
 
 
@@ -129,7 +129,7 @@ def test_one_promise_for_each_predecessor() -> None:
     assert _refusal(host.call(messages.ReadPromised())) == "PromiseMissing"
     given = host.call(messages.PromiseSuccessor(first))
     host.start()
-    assert host.call(messages.ReadPromised()) == messages.TokenResponse(first)
+    assert host.call(messages.ReadPromised()) == messages.DomainTokenResponse(first)
     assert host.call(messages.PromiseSuccessor(first)) == given
     assert _refusal(host.call(messages.PromiseSuccessor(second))) == "PromiseBroken"
     assert _refusal(host.call(messages.Ingest(second, ()))) == "PromiseBroken"
@@ -230,7 +230,7 @@ def _promised_blindly(host: ModuleHost, token: bytes) -> bytes:
     """Return the promise that the module would make if it did not verify the token."""
     current, identity = host.module.membership.installed_domain, host.module.identity
     successor = domain_token.hash_token(token)
-    word = promise.sign_promise(current.state.domain, current.hash, successor, identity.id, identity.signing)
+    word = promise.sign_install_promise(current.state.domain, current.hash, successor, identity.id, identity.signing)
     return promise.CODEC.encode(word)
 
 
@@ -291,7 +291,7 @@ def test_a_removed_member_has_no_domain_keys() -> None:
 def promise_of(host: ModuleHost, token: bytes) -> bytes:
     """Return the module's promise."""
     answer = host.call(messages.PromiseSuccessor(token))
-    assert isinstance(answer, messages.PromiseResponse), answer
+    assert isinstance(answer, messages.InstallPromiseResponse), answer
     return answer.promise
 
 
@@ -336,15 +336,18 @@ def test_a_token_contains_no_key_in_clear() -> None:
     for package in body.packages:
         for host in domain.hosts:
             identity = host.module.identity
-            info = domain_token.build_package_info(body.state.domain_id, 1, ModuleId(package.member))
+            info = domain_token.build_key_wrapping_hpke_info(body.state.domain_id, 1, ModuleId(package.member))
             if identity.id == package.member:
-                assert len(identity.sealing.open(info, package.sealed_random_key)) == domain_token.RANDOM_KEY_BYTES
+                assert (
+                    len(identity.sealing.open(info, package.sealed_random_key))
+                    == domain_token.TOKEN_ENCRYPTION_KEY_BYTES
+                )
             else:
                 with pytest.raises(SealError):
                     identity.sealing.open(info, package.sealed_random_key)
 
 
-@pytest.mark.parametrize("name", ["RANDOM_KEY_BYTES", "DOMAIN_KEY_BYTES"])
+@pytest.mark.parametrize("name", ["TOKEN_ENCRYPTION_KEY_BYTES", "DOMAIN_KEY_BYTES"])
 def test_keys_of_the_wrong_size_are_refused(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """Also in a token that is otherwise valid."""
     domain = ModuleDomain().found()
@@ -384,7 +387,7 @@ def test_a_stored_membership_is_verified_at_the_start() -> None:
     """The module does not start without the promises of its token, for instance."""
     domain = ModuleDomain().with_key()
     host = domain.hosts[0]
-    state_store = open_state_store(FileRootSlot(host.disk, host.randomness), host.disk, host.randomness)
+    state_store = open_state_store(FileRootSecretStorage(host.disk, host.randomness), host.disk, host.randomness)
     position = state_store.record
     assert position is not None
     other = ModuleDomain(seed=5).found()

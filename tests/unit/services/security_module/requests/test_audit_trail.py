@@ -10,7 +10,7 @@ from keystead.core.audit.blocks import DIGEST_BYTES, INITIAL_CHAIN_DIGEST, Modul
 from keystead.core.audit.reading import AuditEntry, TrailReader
 from keystead.core.ports import Buffer
 from keystead.core.protocols.module_session.messages import AttachResponse, ErrorResponse
-from keystead.core.protocols.module_session.work import encode_work, pack_requests_into_frame
+from keystead.core.protocols.module_session.work import encode_request_frame, pack_requests_into_frame
 from keystead.core.protocols.proof import get_proof_id
 from keystead.errors import NotWrittenDown, OperatorError
 from keystead.primitives.digest import Mac
@@ -47,7 +47,7 @@ class Used:
         peer = self.front_end.peer
         told = len(peer.heard)
         work = pack_requests_into_frame([(self.front_end.item(*LIST), self.front_end.voucher.operator_key_token)])
-        answer = peer.exchange(peer.connection.seal(encode_work(work)))
+        answer = peer.exchange(peer.connection.seal(encode_request_frame(work)))
         if len(peer.heard) == told:
             return None
         assert isinstance(answer, ErrorResponse)
@@ -169,7 +169,7 @@ def test_the_trail_is_signed_once(used: Used) -> None:
     reader = TrailReader()
     assert len(list(used.entries(reader))) == 1
     assert reader.signed == 0
-    used.host.module.sign_trail()
+    used.host.module.sign_audit_trail()
     size = len(used.log.files[1])
     used.host.module.close()
     assert len(used.log.files[1]) == size
@@ -180,10 +180,10 @@ def test_the_trail_is_signed_once(used: Used) -> None:
 def test_a_failed_signature_is_retried(used: Used) -> None:
     """The module keeps running, because it may be the last one with the root secrets of others."""
     used.log.is_broken = True
-    used.host.module.sign_trail()
+    used.host.module.sign_audit_trail()
     assert used.host.event_log.events("audit trail not signed")[0]["reason"] == "broken"
     used.log.is_broken = False
-    used.host.module.sign_trail()
+    used.host.module.sign_audit_trail()
     reader = TrailReader()
     assert len(list(used.entries(reader))) == reader.signed
 
@@ -191,7 +191,7 @@ def test_a_failed_signature_is_retried(used: Used) -> None:
 def test_a_restart_signs_unsigned_blocks(used: Used) -> None:
     """The module recognizes its own blocks by their MACs."""
     used.restart()
-    used.host.module.sign_trail()
+    used.host.module.sign_audit_trail()
     reader = TrailReader()
     assert len(list(used.entries(reader))) == reader.signed == 1
 

@@ -8,7 +8,7 @@ from keystead.core.domain.change_request import AddDomainKey, RemoveMember, Remo
 from keystead.core.protocols.module_session import messages
 from keystead.core.protocols.module_session.handshake import SESSION_LIFETIME_MS
 from keystead.core.protocols.module_session.messages import ErrorResponse, Response
-from keystead.core.protocols.module_session.work import RequestFrame, encode_work
+from keystead.core.protocols.module_session.work import RequestFrame, encode_request_frame
 from keystead.errors import (
     FormatError,
     NoDomain,
@@ -49,7 +49,7 @@ def test_an_expired_session_is_refused() -> None:
     """It cannot be attached, and its frames are not opened."""
     domain = ModuleDomain().with_key()
     front_end = FrontEnd(domain)
-    frame = front_end.peer.connection.seal(encode_work(RequestFrame((), (), ())))
+    frame = front_end.peer.connection.seal(encode_request_frame(RequestFrame((), (), ())))
     domain.clock.time += SESSION_LIFETIME_MS
     assert _is(front_end.peer.exchange(frame), SessionExpired)
     assert not front_end.peer.open
@@ -76,7 +76,7 @@ def test_a_session_belongs_to_one_operator() -> None:
 def test_a_replayed_frame_is_refused() -> None:
     """The connection closes."""
     front_end = FrontEnd(ModuleDomain(1).with_key())
-    frame = front_end.peer.connection.seal(encode_work(RequestFrame((), (), ())))
+    frame = front_end.peer.connection.seal(encode_request_frame(RequestFrame((), (), ())))
     assert isinstance(front_end.peer.exchange(frame), bytes)
     assert _is(front_end.peer.exchange(frame), ReplayedFrame)
     assert not front_end.peer.open
@@ -87,7 +87,7 @@ def test_a_removed_operator_is_refused_at_once() -> None:
     domain = ModuleDomain().with_key()
     front_end = FrontEnd(domain, name="other-front-end")
     domain.install(domain.propose(RemoveOperator(front_end.session.operator)))
-    frame = front_end.peer.connection.seal(encode_work(RequestFrame((), (), ())))
+    frame = front_end.peer.connection.seal(encode_request_frame(RequestFrame((), (), ())))
     assert _is(front_end.peer.exchange(frame), UnknownOperator)
     with pytest.raises(AssertionError, match=f"number={UnknownOperator.number}"):
         domain.session("other-front-end")
@@ -100,10 +100,10 @@ def test_a_removed_module_refuses_whole_frames() -> None:
     leaving, staying = domain.hosts[1], domain.hosts[0]
     token = domain.propose(RemoveMember(leaving.member.id, lost=True))
     promised = staying.call(messages.PromiseSuccessor(token))
-    assert isinstance(promised, messages.PromiseResponse)
+    assert isinstance(promised, messages.InstallPromiseResponse)
     for host in (leaving, staying):
         assert isinstance(host.call(messages.Ingest(token, (promised.promise,))), messages.InstallationResponse)
-    frame = front_end.peer.connection.seal(encode_work(RequestFrame((), (), ())))
+    frame = front_end.peer.connection.seal(encode_request_frame(RequestFrame((), (), ())))
     assert _is(front_end.peer.exchange(frame), NotAMember)
     assert not front_end.peer.open
     assert _is(leaving.peer().attach(front_end.session, bytes(16)), NotAMember)
@@ -115,7 +115,7 @@ def test_requests_need_the_permission_to_serve(name: str) -> None:
     """An operator without it can still have a session."""
     domain = ModuleDomain(1).with_key()
     front_end = FrontEnd(domain, name=name)
-    frame = front_end.peer.connection.seal(encode_work(RequestFrame((), (), ())))
+    frame = front_end.peer.connection.seal(encode_request_frame(RequestFrame((), (), ())))
     assert _is(front_end.peer.exchange(frame), NotPermitted)
 
 

@@ -7,7 +7,7 @@ import pytest
 
 from keystead.core.domain import change_request
 from keystead.core.domain.change_preview import list_state_warnings, preview_change
-from keystead.core.domain.change_request import APPROVED_CODEC, AddDomainKey, DropDomainKey, RemoveMember
+from keystead.core.domain.change_request import APPROVED_REQUEST_CODEC, AddDomainKey, DropDomainKey, RemoveMember
 from keystead.core.domain.state import RootSecretStorageKind
 from keystead.core.protocols.module_session import messages
 from keystead.core.protocols.root_escrow import (
@@ -22,8 +22,12 @@ from keystead.core.protocols.root_escrow import (
 from keystead.errors import FormatError, NoKeeper, NotKept, NotShredded, OperatorError
 from keystead.primitives.hpke import RecipientKey, seal_to
 from keystead.primitives.secret import Secret
-from keystead.services.security_module.state.escrow import MAX_ESCROWED_MODULES, EscrowConnection, RootSecretEscrow
-from keystead.services.security_module.state.memory_slot import MemoryRootSlot
+from keystead.services.security_module.state.escrow import (
+    MAX_MODULES_WITH_STORED_SECRETS,
+    EscrowConnection,
+    RootSecretEscrow,
+)
+from keystead.services.security_module.state.memory_slot import MemoryRootSecretStorage
 from keystead.services.security_module.state.module_file import read_generation
 from tests.simulators.memory_root_slots import MemorySlotDomain, MemorySlotHost
 from tests.simulators.modules import FrontEnd, ModuleDomain, ModuleHost
@@ -72,7 +76,7 @@ def test_operators_are_warned_if_every_slot_is_memory(domain: MemorySlotDomain) 
     (danger,) = list_state_warnings(domain.state)
     assert "every key is lost for good" in danger
     assert list_state_warnings(ModuleDomain().with_key().state) == ()
-    request = change_request.CODEC.decode(APPROVED_CODEC.decode(domain.approved(AddDomainKey())).request)
+    request = change_request.CODEC.decode(APPROVED_REQUEST_CODEC.decode(domain.approved(AddDomainKey())).request)
     assert danger in preview_change(domain.state, request).warnings
 
 
@@ -160,7 +164,7 @@ def test_erasure_is_complete_when_every_escrow_confirmed(domain: MemorySlotDomai
     """Or when its process has ended."""
     slot = domain.at(0).slot
     assert slot.is_erasure_complete
-    slot.set_revision("module-2")
+    slot.set_escrowed_revision("module-2")
     assert not slot.is_erasure_complete
     slot.remove_escrow("module-2")
     assert slot.is_erasure_complete
@@ -181,7 +185,7 @@ def test_a_removed_module_attests_after_every_escrow_confirmed() -> None:
     assert isinstance(answer, messages.ErrorResponse)
     assert answer.number == NotShredded.number
     leaving.deposit("module-1")
-    assert isinstance(leaving.call(messages.AttestDestruction()), messages.DestructionResponse)
+    assert isinstance(leaving.call(messages.AttestDestruction()), messages.SealingKeyDestructionResponse)
 
 
 def test_a_late_close_does_not_bring_an_escrow_back(domain: MemorySlotDomain) -> None:
@@ -229,7 +233,7 @@ def test_new_secrets_replace_the_old_ones() -> None:
 def test_an_escrow_has_a_limited_number_of_slots() -> None:
     """Existing slots still work at the limit."""
     keeper = RootSecretEscrow(DICE)
-    for number in range(MAX_ESCROWED_MODULES):
+    for number in range(MAX_MODULES_WITH_STORED_SECRETS):
         keeper.store(number.to_bytes(16, "big"), Secret.zeros(40))
     with pytest.raises(FormatError, match="maximum"):
         keeper.store(b"\xff" * 16, Secret.zeros(40))
@@ -305,16 +309,16 @@ def test_fetched_secrets_are_sealed_to_the_request_s_key() -> None:
 
 def test_a_slot_restores_only_the_secret_of_its_file() -> None:
     """The next secret is generated again at each start."""
-    before = MemoryRootSlot(SLOT, 0, lambda _: True, DICE)
-    before.set_revision("keeper", before.revision)
+    before = MemoryRootSecretStorage(SLOT, 0, lambda _: True, DICE)
+    before.set_escrowed_revision("keeper", before.revision)
     present = before.create_next_secret(0)
-    slot = MemoryRootSlot(SLOT, 1, present.equals, DICE)
+    slot = MemoryRootSecretStorage(SLOT, 1, present.equals, DICE)
     for _ in range(2):  # from one keeper, and from another, which changes nothing any more
         with before.serialize() as content:
             slot.restore(content)
         assert slot.revision == 1
     assert slot.is_ready  # though nobody has the next one yet
     assert slot.load_secrets()[1].equals(present)
-    slot.set_revision("keeper", slot.revision)
-    before.set_revision("keeper", before.revision)
+    slot.set_escrowed_revision("keeper", slot.revision)
+    before.set_escrowed_revision("keeper", before.revision)
     assert not slot.create_next_secret(1).equals(before.create_next_secret(1))

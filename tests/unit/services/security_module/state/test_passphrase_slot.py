@@ -5,7 +5,7 @@ import pytest
 from keystead.errors import ForbiddenError, OperatorError
 from keystead.primitives.secret import Secret
 from keystead.services.security_module.state.module_file import ModuleFile
-from keystead.services.security_module.state.root_slot import PassphraseRootSlot
+from keystead.services.security_module.state.root_slot import PassphraseRootSecretStorage
 from tests.simulators.simulated_host import MemoryDisk, SeededRandomness
 
 pytestmark = pytest.mark.slow
@@ -14,9 +14,11 @@ CONTENT = b"who the module is"
 RIGHT = "the right one"
 
 
-def slot_of(disk: MemoryDisk, passphrase: str) -> PassphraseRootSlot:
+def slot_of(disk: MemoryDisk, passphrase: str) -> PassphraseRootSecretStorage:
     """Return the slot for a passphrase."""
-    return PassphraseRootSlot(disk, SeededRandomness(1, "slot"), Secret.from_buffer(bytearray(passphrase.encode())))
+    return PassphraseRootSecretStorage(
+        disk, SeededRandomness(1, "slot"), Secret.from_buffer(bytearray(passphrase.encode()))
+    )
 
 
 def file_of(disk: MemoryDisk, passphrase: str = RIGHT) -> ModuleFile:
@@ -28,7 +30,7 @@ def test_a_slot_opens_with_its_passphrase_only() -> None:
     """Also after a renewal. A wrong passphrase is reported as such."""
     disk = MemoryDisk(SeededRandomness(3, "disk"))
     file_of(disk).save(b"before")
-    file_of(disk).renew(CONTENT)
+    file_of(disk).save_under_new_root_secret(CONTENT)
     assert sorted(disk.snapshot()) == ["module.sealed", "passphrase-slot-0"]
     opened = file_of(disk).read()
     assert opened is not None

@@ -7,7 +7,7 @@ import pytest
 from keystead.core.failpoints import DurableStep, Failpoint, FailpointPosition, set_failpoint_hook
 from keystead.host.system import HostDisk
 from keystead.services.security_module.state.module_file import ModuleFile
-from keystead.services.security_module.state.root_slot import FileRootSlot
+from keystead.services.security_module.state.root_slot import FileRootSecretStorage
 from tests.simulators.simulated_host import SeededRandomness
 
 CONTENT = b"who the module is"
@@ -35,18 +35,18 @@ def test_a_crash_during_a_destruction_leaves_one_generation(
 ) -> None:
     """Also between overwriting and removing the old file."""
     disk, randomness = HostDisk(tmp_path), SeededRandomness(1, "module")
-    file = ModuleFile(FileRootSlot(disk, randomness), disk, randomness)
+    file = ModuleFile(FileRootSecretStorage(disk, randomness), disk, randomness)
     for _ in range(renewals):
         file.save(CONTENT)
-        file.renew(CONTENT)
+        file.save_under_new_root_secret(CONTENT)
     die_at(side, step)
     try:
         with pytest.raises(Died):
-            file.renew(CONTENT)
+            file.save_under_new_root_secret(CONTENT)
     finally:
         set_failpoint_hook(None)
     for _ in range(2):
-        opened = ModuleFile(FileRootSlot(disk, randomness), disk, randomness).read()
+        opened = ModuleFile(FileRootSecretStorage(disk, randomness), disk, randomness).read()
         assert opened is not None
         assert bytes(opened.view) == CONTENT
         assert len(list(tmp_path.glob("root-slot-*"))) == 1
