@@ -141,7 +141,8 @@ def test_secrets_are_replaced(site: Site) -> None:
     old.require_decrypted()
 
 
-def test_the_database_is_restored_to_a_point_before_a_rotation(site: Site) -> None:
+@pytest.mark.parametrize("recovers_changes", [True, False], ids=["recover", "accept the loss"])
+def test_the_database_is_restored_to_a_point_before_a_rotation(site: Site, *, recovers_changes: bool) -> None:
     database, host = site.start_database(), site.create_machine("host-a")
     joining.create_domain(site, host)
     old = Ciphertext(site)
@@ -153,10 +154,15 @@ def test_the_database_is_restored_to_a_point_before_a_rotation(site: Site) -> No
     database.run("systemctl stop 'postgresql@*' && cd /var/lib/postgresql/[0-9]* && rm -r main && mv ../kept main")
     database.run("systemctl start --all 'postgresql@*'")
     host.run("systemctl restart keystead.target")
-    reinstating, rotating = pages.read_commands("postgresql.md", "Restore the database")
-    needed = find_printed_command(wait_for_status(host, "reinstate-domain-key"), "reinstate-domain-key").split()[1]
-    approve(site, host, substitute(reinstating, {"KEY": needed}))
-    site.type_command(host, substitute(rotating, {"operator_key": "ada"}))
+    wait_for_status(host, "keystead repository recover")
+    if recovers_changes:
+        site.type_command(host, "keystead repository recover")
+    else:
+        site.type_command(host, "keystead repository accept-loss --yes")
+        reinstating, rotating = pages.read_commands("postgresql.md", "Restore the database")
+        needed = find_printed_command(wait_for_status(host, "reinstate-domain-key"), "reinstate-domain-key").split()[1]
+        approve(site, host, substitute(reinstating, {"KEY": needed}))
+        site.type_command(host, substitute(rotating, {"operator_key": "ada"}))
     old.require_decrypted()
     wait_for_status(host, "keys can be used")
 

@@ -216,7 +216,7 @@ def test_status_names_a_full_disk_a_stuck_standby_and_a_dead_primary(image: Disk
         servers = wait_for_healthy_cluster(site)
         lose(site, servers["primary"])
         lose(site, servers["standby"])
-        assert "primary on" not in joining.wait_for_status(servers["synchronous"], "the database has no primary")
+        assert "primary on" not in joining.wait_for_status(servers["synchronous"], "no primary that this host reaches")
 
 
 def list_former_data(host: Machine) -> list[str]:
