@@ -47,8 +47,9 @@ def join(site: Site, host: Machine, inviting: Machine, fingerprint: str) -> None
 
 def read_standings(host: Machine) -> dict[str, str]:
     """Return the standing of each database server, as ``keystead status`` on one host reports it."""
-    status = json.loads(host.try_run("keystead status --json").stdout)
-    return {server["host"]: server["standing"] for server in status["database_servers"]}
+    output = host.try_run("keystead status --json").stdout
+    assert output.startswith("{"), output
+    return {server["host"]: server["standing"] for server in json.loads(output)["database_servers"]}
 
 
 def wait_for_healthy_cluster(site: Site) -> dict[str, Machine]:

@@ -435,6 +435,7 @@ class _PrimaryConnector:
         """Raises OperatorError if the URL cannot be read."""
         self._url = url
         self._options = {server: build_connect_options(server) for server in list_server_urls(url)}
+        self._abandoned_attempts: set[asyncio.Task[Connection]] = set()
         self.preferred = ""
         """The URL of the server that is tried first."""
 
@@ -478,8 +479,16 @@ class _PrimaryConnector:
                     self.preferred = tried
                     return connection
         finally:
+            # Cancelling asyncpg just as its TCP connection opens would make asyncio print a traceback, so the other
+            # attempts run until they succeed or time out.
             for task in connecting:
-                _cancel_connection_attempt(task)
+                self._abandoned_attempts.add(task)
+                task.add_done_callback(self._close_abandoned_attempt)
+
+    def _close_abandoned_attempt(self, attempt: asyncio.Task[Connection]) -> None:
+        self._abandoned_attempts.discard(attempt)
+        if not attempt.cancelled() and attempt.exception() is None:
+            attempt.result().terminate()
 
 
 async def _open_session(**arguments: Any) -> Connection:  # noqa: ANN401 - those of asyncpg
@@ -490,12 +499,6 @@ async def _open_session(**arguments: Any) -> Connection:  # noqa: ANN401 - those
         connection.terminate()
         raise
     return connection
-
-
-def _cancel_connection_attempt(connecting: asyncio.Task[Connection]) -> None:
-    """Stop connecting, or close the connection if there is one already."""
-    if not connecting.cancel() and connecting.exception() is None:
-        connecting.result().terminate()
 
 
 def _build_invalid_url_error() -> OperatorError:

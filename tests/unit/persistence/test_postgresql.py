@@ -1,6 +1,7 @@
 """What only a server does: concurrent writers, connections that break, restarts, and who may be trusted."""
 
 import asyncio
+import gc
 import os
 import re
 from collections.abc import AsyncIterator, Awaitable, Callable
@@ -8,7 +9,7 @@ from contextlib import asynccontextmanager
 from functools import partial
 from pathlib import Path
 from signal import SIGCONT, SIGSTOP
-from socket import AF_UNIX, socket
+from socket import AF_UNIX, create_server, socket
 from ssl import CERT_REQUIRED
 from typing import Any
 
@@ -468,6 +469,38 @@ def test_a_process_that_is_silent_within_a_transaction_holds_up_nobody_for_long(
 
     asyncio.run(script())
     assert len(attempts) == 2
+
+
+@pytest.mark.parametrize("loop_iterations", range(10))
+def test_a_connection_attempt_that_loses_the_race_prints_no_traceback(loop_iterations, monkeypatch):
+    """If asyncpg is cancelled just as its TCP connection opens, asyncio reports an unretrieved exception."""
+    open_session, reports = postgresql._open_session, []  # noqa: SLF001
+    monkeypatch.setattr(postgresql, "NEXT_SERVER_CONNECT_DELAY_SECONDS", 0)
+
+    async def race(silent_server):
+        second_attempt = asyncio.get_running_loop().create_future()
+
+        async def open_first_slowly(**arguments):
+            if "first" not in arguments["dsn"]:
+                second_attempt.set_result(asyncio.current_task())
+                return await open_session(**arguments)
+            await second_attempt
+            for _ in range(loop_iterations):
+                await asyncio.sleep(0)
+            return "the first server's connection"
+
+        monkeypatch.setattr(postgresql, "_open_session", open_first_slowly)
+        asyncio.get_running_loop().set_exception_handler(lambda _, context: reports.append(context["message"]))
+        url = f"postgresql://ada@first,127.0.0.1:{silent_server.getsockname()[1]}/keys?sslmode=require"
+        assert await postgresql.connect(url) == "the first server's connection"
+        silent_server.close()
+        await asyncio.wait([second_attempt.result()])
+
+    with create_server(("127.0.0.1", 0)) as silent_server:
+        asyncio.run(race(silent_server))
+    monkeypatch.undo()  # the patch refers to the task, whose exception is reported only when it is collected
+    gc.collect()
+    assert reports == []
 
 
 def test_each_server_of_a_url_has_one_of_its_own() -> None:
