@@ -11,7 +11,7 @@ from keystead.host.system import HostClock, HostDisk, HostLog
 from keystead.identifiers import OperatorId
 from keystead.persistence.domain_directory import read_format_level
 from keystead.primitives.openssh import OperatorKey
-from keystead.services.authentication.audit_trail import IdentityAuditTrail, IdentityTrailArchiverView
+from keystead.services.authentication.audit_trail import ArchivableIdentityTrail, IdentityAuditTrail
 
 
 def format_trail_directory_name(operator: OperatorId) -> str:
@@ -39,7 +39,7 @@ def open_identity_trail(directory: Path, key: OperatorKey, domain_directory: Pat
         log.close_without_truncating()
 
 
-def open_trail_for_archiver(directory: Path, key: OperatorKey, domain_directory: Path) -> IdentityTrailArchiverView:
+def open_trail_for_archiver(directory: Path, key: OperatorKey, domain_directory: Path) -> ArchivableIdentityTrail:
     """Open the authentication service's audit trail so that the archiver can read and remove its files.
 
     The format level is read from ``domain_directory``.
@@ -48,7 +48,7 @@ def open_trail_for_archiver(directory: Path, key: OperatorKey, domain_directory:
         directory / format_trail_directory_name(derive_operator_id(key.public)),
         HostDisk(domain_directory, public=True),
     )
-    return IdentityTrailArchiverView(
+    return ArchivableIdentityTrail(
         lambda: HostDisk(trail_directory),
         HostLog(trail_directory),
         key,

@@ -73,6 +73,6 @@ def create_local_access_key(
     as_json: JsonOption = False,
 ) -> None:
     """Create an access key whose secret stays on this machine, for KMS keys that require their owner's signature."""
-    from keystead.admin.iam.signer import create_signer_access_key
+    from keystead.admin.iam.signer import create_asymmetric_access_key
 
-    raise typer.Exit(create_signer_access_key(register, data, as_json=as_json))
+    raise typer.Exit(create_asymmetric_access_key(register, data, as_json=as_json))

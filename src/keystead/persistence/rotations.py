@@ -38,7 +38,9 @@ SELECT domain_key, CAST(sum(operations) AS BIGINT), CAST(sum(refusals) AS BIGINT
 FROM domain_key_usage GROUP BY domain_key
 """
 SELECT_DOMAIN_KEY_ADDED_TIME: Final = "SELECT added FROM domain_keys WHERE id = ?"
-SELECT_BACKUP_DOMAIN_KEYS: Final = "SELECT domain_keys FROM backups WHERE taken > ? AND domain_keys IS NOT NULL"
+SELECT_DOMAIN_KEYS_NEEDED_BY_BACKUPS: Final = (
+    "SELECT domain_keys FROM backups WHERE taken > ? AND domain_keys IS NOT NULL"
+)
 _SELECT_LAST_BACKUP: Final = "SELECT taken, domain_keys FROM backups ORDER BY taken DESC LIMIT 1"
 _DOMAIN_KEY_ID_BYTES: Final = 16
 
@@ -83,7 +85,7 @@ class SqlRotationRepository(RotationRepository):
 
         Backups that did not record their domain keys are skipped.
         """
-        rows = await self._database.fetch(SELECT_BACKUP_DOMAIN_KEYS, (after,))
+        rows = await self._database.fetch(SELECT_DOMAIN_KEYS_NEEDED_BY_BACKUPS, (after,))
         return [frozenset(map(DomainKeyId, _split_domain_key_ids(ids))) for (ids,) in rows]
 
     async def list_lagging_replicas(self) -> Sequence[str]:

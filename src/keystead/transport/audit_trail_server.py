@@ -125,7 +125,10 @@ class ArchiverConnection(ChannelHandler):
         return archiving.TrailStatus(trail.author, usage.oldest, trail.last_finished_file_number, is_due)
 
     def _remove_file(self, request: archiving.RemoveAuditFileRequest) -> None:
-        """Remove an audit file that the archiver has stored; raises SignatureError, NotArchived, NotWrittenDown."""
+        """Remove an audit file that the archiver has stored.
+
+        Raises SignatureError, NotArchived, or NotWrittenDown if the disk fails.
+        """
         if self._policy.archiver is None:
             raise SignatureError("no archiver is configured")
         acknowledgement = archiving.verify_acknowledgement(request, self._policy.archiver)

@@ -78,7 +78,7 @@ async def ensure_task() -> None:
         await asyncio.sleep(0)
 
 
-class _TasklessRunnerState:
+class _RunningCoroutineState:
     """Tracks the coroutine that ``run_without_task`` is currently running."""
 
     __slots__ = ("coroutine", "tasks")
@@ -89,7 +89,7 @@ class _TasklessRunnerState:
         """Coroutines that became tasks. The event loop only has weak references to them."""
 
 
-_runner_state: Final = _TasklessRunnerState()
+_runner_state: Final = _RunningCoroutineState()
 
 
 async def _finish_in_task(coroutine: RequestCoroutine, awaited: object) -> None:

@@ -16,7 +16,7 @@ from keystead.core.database_takeover import TIMELINES_SKIPPED_ON_PROMOTION, Take
 from keystead.errors import PeerUnavailable
 from keystead.services.database.cluster_records import ClusterStateStore
 from keystead.services.database.etcd import EtcdKeyValue
-from keystead.services.database.skipped_timelines import TimelineHistoryPlaceholders
+from keystead.services.database.skipped_timelines import SkippedTimelineHistoryFiles
 from keystead.services.database.takeover import MAX_FENCED_POLLS, POLLS_BEFORE_FENCING, TakeoverParticipant
 
 LEADER, SYNC, CONFIG, FAILOVER = (f"/service/keystead/{name}" for name in ("leader", "sync", "config", "failover"))
@@ -67,7 +67,7 @@ class Standby:
         self.fields: dict[str, Any] = {}
         self.wal_directory = directory / name / "postgresql" / "pg_wal"
         self.wal_directory.mkdir(parents=True)
-        self.timelines = TimelineHistoryPlaceholders(directory / name)
+        self.timelines = SkippedTimelineHistoryFiles(directory / name)
         self.can_store_fence = True
         self._arguments = (name, ClusterStateStore(name, etcd), self, self.timelines, Mock())
         self.start_agent(is_fenced=False)

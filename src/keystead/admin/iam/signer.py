@@ -23,7 +23,7 @@ class SignerReport(ProcessCredentials, frozen=True, rename="pascal", kw_only=Tru
     """The value of ``keystead:SignedWith`` in key policies."""
 
 
-def create_signer_access_key(name: str, data: Path, *, as_json: bool) -> int:
+def create_asymmetric_access_key(name: str, data: Path, *, as_json: bool) -> int:
     """Generate an access key locally, and print it with a key policy condition that requires its signature.
 
     If ``name`` is given, also register the access key's public key for that user. Its secret is never stored.

@@ -131,8 +131,8 @@ def record_member_departure(
 ) -> tuple[SealingKeyRecord, ...]:
     """Record that a member has left the domain, and that the destruction of its sealing key is unconfirmed.
 
-    If the member's sealing key was replaced in the previous version, the destruction of the replaced key is unconfirmed
-    too: nothing proves that the member installed that version, which would have destroyed the key.
+    A member destroys its old sealing key when it installs the domain version that replaces that key. If the previous
+    version was such a replacement, nothing proves that the member installed it, so the old key is unconfirmed too.
     """
     return tuple(_mark_member_left(holder, version) if holder.module == module else holder for holder in holders)
 

@@ -106,8 +106,8 @@ def check_rules(rules: QuorumRules, governors: AbstractSet[OperatorId]) -> None:
     # Stops a weak rule for adding members or changing rules, through which a minority (T7) could take over.
     if kinds != sorted(set(kinds)) or not KEY_ROTATION_REQUEST_KINDS.issuperset(kinds):
         raise UnsatisfiableRule(
-            "only the routine requests that add, retire or reinstate a domain key can have their own quorum rule, "
-            "and at most one each"
+            "a routine quorum rule can only be for adding, retiring or reinstating a domain key, "
+            "and each of these changes can have only one such rule"
         )
     minimal_quorums = _list_minimal_quorums(_simplify_rule(rules.constitutional))
     for routine_rule in rules.routine:

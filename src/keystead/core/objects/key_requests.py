@@ -44,9 +44,9 @@ def build_key_requests(
 ) -> tuple[KeyRequest, ...]:
     """Return the KMS requests that an S3 request needs, in order.
 
-    ``stored`` has the encrypted data keys that it uses: first that of the copy source, then that of the target. If it
-    is empty, the object does not exist and only a new data key can be requested. Raises ServiceError InvalidRequest if
-    their number is wrong.
+    ``stored`` lists the encrypted data keys that the request uses: first the copy source's, then the target's. An empty
+    list means that the object does not exist, so only a new data key can be requested. Raises ServiceError
+    InvalidRequest if the list has the wrong length for the operation.
     """
     use, target, source = request.operation.key_use, request.target, request.source
     if use is KmsKeyRequirement.PARTS:

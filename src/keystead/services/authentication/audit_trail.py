@@ -132,7 +132,7 @@ def _lock_directory(disk: LockableDirectory, *, patient: bool) -> Iterator[None]
         disk.unlock()
 
 
-class IdentityTrailArchiverView(MultiProcessAuditTrail):
+class ArchivableIdentityTrail(MultiProcessAuditTrail):
     """The archiver's view of the trail. It has its own file handles, because the writer runs on other threads."""
 
     def __init__(

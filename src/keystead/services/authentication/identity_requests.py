@@ -341,7 +341,10 @@ class IdentityRequestHandler:
     def _create_authorizer(
         self, caller: Caller | None, now: int, last_resource: dict[str, Mapping[str, str]]
     ) -> Authorizer:
-        """Return a function that authorizes the caller, and saves the last resource for the audit trail."""
+        """Return a function that authorizes the caller for an action on a resource.
+
+        Each call of that function stores its resource in ``last_resource``, so that the audit event can name it.
+        """
 
         def authorize(
             action: str,

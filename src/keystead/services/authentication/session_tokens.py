@@ -13,9 +13,9 @@ from keystead.errors import FormatError, SealError
 from keystead.primitives.labels import Label
 from keystead.primitives.sealing import NONCE_BYTES, seal, unseal
 
-_TOKEN_FORMAT_WITHOUT_KEY_GENERATION: Final = b"\x01"
+_TOKEN_FORMAT_WITHOUT_KEY_NUMBER: Final = b"\x01"
 """The format of tokens sealed under key generation 1, the only generation in versions 0.1 and 0.2."""
-_TOKEN_FORMAT_WITH_KEY_GENERATION: Final = b"\x02"
+_TOKEN_FORMAT_WITH_KEY_NUMBER: Final = b"\x02"
 _KEY_GENERATION_FIELD_BYTES: Final = 4
 
 
@@ -30,9 +30,9 @@ def seal_session(session: StsSession, keys: SealingKeys, randomness: Randomness)
     """Seal a session under the newest key, and return the token in Base64."""
     key = keys[0]
     header = (
-        _TOKEN_FORMAT_WITHOUT_KEY_GENERATION
+        _TOKEN_FORMAT_WITHOUT_KEY_NUMBER
         if key.generation == 1
-        else _TOKEN_FORMAT_WITH_KEY_GENERATION + key.generation.to_bytes(_KEY_GENERATION_FIELD_BYTES, "big")
+        else _TOKEN_FORMAT_WITH_KEY_NUMBER + key.generation.to_bytes(_KEY_GENERATION_FIELD_BYTES, "big")
     )
     nonce = randomness.token(NONCE_BYTES)
     sealed = seal(key.secret, Label.CREDENTIAL_SESSION, nonce, SESSION_CODEC.encode(session), header)
@@ -46,12 +46,10 @@ def open_session_token(token: bytes, keys: SealingKeys) -> DecryptedSessionToken
     except ValueError:
         raise FormatError("the value is not a session token") from None
     header = (
-        content[:1]
-        if content[:1] == _TOKEN_FORMAT_WITHOUT_KEY_GENERATION
-        else content[: 1 + _KEY_GENERATION_FIELD_BYTES]
+        content[:1] if content[:1] == _TOKEN_FORMAT_WITHOUT_KEY_NUMBER else content[: 1 + _KEY_GENERATION_FIELD_BYTES]
     )
     if (
-        header[:1] not in (_TOKEN_FORMAT_WITHOUT_KEY_GENERATION, _TOKEN_FORMAT_WITH_KEY_GENERATION)
+        header[:1] not in (_TOKEN_FORMAT_WITHOUT_KEY_NUMBER, _TOKEN_FORMAT_WITH_KEY_NUMBER)
         or b64encode(content) != token
     ):
         raise FormatError("the session token has an unknown version or a non-canonical encoding")

@@ -25,7 +25,7 @@ from keystead.services.coordinator.installation.ledger import DomainTokenChain
 SWEEP_INTERVAL_SECONDS: Final = 3600.0
 """Time between the starts of two sweeps, unless a sweep takes longer."""
 KEYS_PER_PAGE: Final = 64
-PAGE_DELAY_MULTIPLIER: Final = 2.0
+SCAN_IDLE_TO_WORK_TIME_RATIO: Final = 2.0
 """Delay after each page, as a multiple of the time that the page took. Ten million keys take about an hour."""
 _MIN_KEY_ID: Final = KeyId("")
 _UNEXPECTED_RESPONSE_MESSAGE: Final = "the module sent an unexpected response"
@@ -86,7 +86,7 @@ class KeySweeper:
             after = page[-1][0]
             deleted += await self._delete_due_keys_in_page(page)
             rotated += await self._rotate_due_keys_in_page(page)
-            await asyncio.sleep(PAGE_DELAY_MULTIPLIER * (now() - began))
+            await asyncio.sleep(SCAN_IDLE_TO_WORK_TIME_RATIO * (now() - began))
             began = now()
         for event, count in (("keys_ended", deleted), ("keys_rotated", rotated)):
             if count:

@@ -24,7 +24,7 @@ from keystead.services.database.etcd import Etcd
 from keystead.services.database.event_log import EventLog
 from keystead.services.database.grants import PrivilegeManager
 from keystead.services.database.health_monitor import HealthMonitor
-from keystead.services.database.skipped_timelines import TimelineHistoryPlaceholders
+from keystead.services.database.skipped_timelines import SkippedTimelineHistoryFiles
 from keystead.services.database.takeover import TakeoverParticipant
 from keystead.transport.exchange import send_one_request
 
@@ -68,7 +68,7 @@ class Agent:
             own.name,
             ClusterStateStore(own.name, self._etcd),
             self._patroni,
-            TimelineHistoryPlaceholders(folders.own),
+            SkippedTimelineHistoryFiles(folders.own),
             log,
             is_fence_stored=lambda: patroni.is_configured_as_fenced(disk.read(files.PATRONI_CONFIG_FILE)),
         )

@@ -19,7 +19,7 @@ from keystead.errors import PeerUnavailable
 from keystead.persistence import service_users
 from keystead.services.database.files import CLIENT_CERTIFICATES_FILE, DATA_DIRECTORY, DatabaseDirectories
 from keystead.services.database.json_client import LOOPBACK, JsonClient
-from keystead.services.database.skipped_timelines import TimelineHistoryPlaceholders
+from keystead.services.database.skipped_timelines import SkippedTimelineHistoryFiles
 
 PATRONI_EXECUTABLE: Final = "/opt/keystead-patroni/bin/patroni"
 SUPERUSER: Final = "postgres"
@@ -152,7 +152,7 @@ def _build_postgresql_section(own: DatabaseHostAnnouncement, folders: DatabaseDi
         "remove_data_directory_on_diverged_timelines": True,
         "create_replica_methods": ["keystead"],
         "keystead": {"command": shlex.join(_CLONE_COMMAND), "keep_data": True, "programs": str(folders.programs)},
-        "pre_promote": TimelineHistoryPlaceholders(folders.own).build_pre_promote_command(),
+        "pre_promote": SkippedTimelineHistoryFiles(folders.own).build_pre_promote_command(),
         "use_unix_socket": True,
         "use_unix_socket_repl": True,
         "authentication": {

@@ -22,7 +22,7 @@ _COPY_MISSING_HISTORY_SCRIPT: Final = (
 )
 
 
-class TimelineHistoryPlaceholders:
+class SkippedTimelineHistoryFiles:
     """The placeholder history files of this host's server. Methods that change files raise OSError."""
 
     def __init__(self, server_directory: Path) -> None:

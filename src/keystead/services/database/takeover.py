@@ -24,7 +24,7 @@ from keystead.persistence.database import Queries
 from keystead.services.database.cluster_records import ClusterStateStore, EtcdSnapshot
 from keystead.services.database.event_log import EventLog
 from keystead.services.database.patroni import Patroni
-from keystead.services.database.skipped_timelines import TimelineHistoryPlaceholders
+from keystead.services.database.skipped_timelines import SkippedTimelineHistoryFiles
 
 POLL_INTERVAL_SECONDS: Final = 1.0
 POLLS_BEFORE_FENCING: Final = 10
@@ -49,7 +49,7 @@ class TakeoverParticipant:
         host: str,
         records: ClusterStateStore,
         patroni: Patroni,
-        timelines: TimelineHistoryPlaceholders,
+        timelines: SkippedTimelineHistoryFiles,
         log: EventLog,
         *,
         is_fence_stored: Callable[[], bool],

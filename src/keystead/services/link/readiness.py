@@ -20,7 +20,7 @@ class ReadinessTracker:
         self._ready: set[FrontEndConnection] = set()
 
     def accept(self) -> ChannelHandler:
-        """Return the handler of a front end's connection."""
+        """Return a handler for the connection on which a front end reports that it is ready."""
         return FrontEndConnection(self._ready)
 
     async def build_report(self) -> MonitoringReport:

@@ -126,9 +126,9 @@ async def _list_versions(store: ObjectStore, bucket: str, prefix: str) -> AsyncI
         if count >= _MAX_CHECKED_VERSIONS:
             raise ServiceError(
                 "NotImplemented",
-                f"A new lifecycle rule with tags can cover at most {_MAX_CHECKED_VERSIONS:,} versions, because objects "
-                "of this bucket had their tags or metadata changed, so each version must be checked. Add rules with "
-                "longer prefixes.",
+                f"A new lifecycle rule with tags can cover at most {_MAX_CHECKED_VERSIONS:,} versions. Some objects "
+                "in this bucket were changed after their upload, and the service must check that the rule is still "
+                "applied correctly to each version. Add rules with longer prefixes.",
             )
         async for name, entry in listing.read_page(prefix, *marker):
             marker, count = (name, entry.findtext("{*}VersionId", "")), count + 1

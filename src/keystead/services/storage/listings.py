@@ -161,7 +161,7 @@ def decode_continuation_token(parameters: Mapping[str, str]) -> str:
 
 
 def _parse_page_request(kind: ListingKind, parameters: Mapping[str, str]) -> ListingPage:
-    """Return an empty page with the parameters of a request; raises ServiceError InvalidArgument."""
+    """Parse a listing's parameters into a page that the caller fills; raises ServiceError InvalidArgument."""
     max_entries = parse_page_size(parameters, kind.page_size_parameter, MAX_PAGE_SIZE)
     after = parameters.get(
         "marker" if kind is OBJECT_LISTING and "list-type" not in parameters else kind.marker_parameter, ""

@@ -12,7 +12,7 @@ from keystead.core.format_level import MAX_SUPPORTED_FORMAT_LEVEL
 from keystead.errors import NotWrittenDown
 from keystead.host.system import HostClock, HostDisk
 from keystead.persistence.domain_directory import publish_format_level
-from keystead.services.authentication.audit_trail import IdentityAuditTrail, IdentityTrailArchiverView
+from keystead.services.authentication.audit_trail import ArchivableIdentityTrail, IdentityAuditTrail
 from tests.simulators.identity_trail import AUDIT_EVENT, KEY, SERVICE, read_host_audit_trail
 
 LATER = 1_000_000
@@ -27,19 +27,19 @@ def trail(tmp_path: Path) -> Iterator[IdentityAuditTrail]:
 
 
 @pytest.fixture
-def archived(tmp_path: Path) -> IdentityTrailArchiverView:
+def archived(tmp_path: Path) -> ArchivableIdentityTrail:
     """Return it as the archiver gets it."""
     return open_trail_for_archiver(tmp_path, KEY, tmp_path / "domain")
 
 
-def finish(archived: IdentityTrailArchiverView) -> int:
+def finish(archived: ArchivableIdentityTrail) -> int:
     """Finish the current part; return the number of the last finished one."""
     archived.rotate_file_if_older(HostClock().now() + LATER)
     return archived.last_finished_file_number
 
 
 def test_a_part_is_finished_while_others_write(
-    trail: IdentityAuditTrail, archived: IdentityTrailArchiverView, tmp_path: Path
+    trail: IdentityAuditTrail, archived: ArchivableIdentityTrail, tmp_path: Path
 ) -> None:
     """They go on in the next one. An empty part is never finished."""
     assert finish(archived) == 0
@@ -56,9 +56,7 @@ def test_a_part_is_finished_while_others_write(
     assert (len(found), reader.signed, reader.part) == (4, 4, 3)
 
 
-def test_what_is_archived_can_go(
-    trail: IdentityAuditTrail, archived: IdentityTrailArchiverView, tmp_path: Path
-) -> None:
+def test_what_is_archived_can_go(trail: IdentityAuditTrail, archived: ArchivableIdentityTrail, tmp_path: Path) -> None:
     """The rest is a valid trail, and goes on."""
     trail.record(AUDIT_EVENT)
     finish(archived)
@@ -72,7 +70,7 @@ def test_what_is_archived_can_go(
 
 
 def test_the_archiver_waits_for_nobody(
-    trail: IdentityAuditTrail, archived: IdentityTrailArchiverView, tmp_path: Path
+    trail: IdentityAuditTrail, archived: ArchivableIdentityTrail, tmp_path: Path
 ) -> None:
     """A command that was stopped while it writes must not stop the service, which answers the archiver itself."""
     trail.record(AUDIT_EVENT)
@@ -84,7 +82,7 @@ def test_the_archiver_waits_for_nobody(
 
 
 def test_nothing_is_archived_before_the_upgrade_is_finished(
-    trail: IdentityAuditTrail, archived: IdentityTrailArchiverView, tmp_path: Path
+    trail: IdentityAuditTrail, archived: ArchivableIdentityTrail, tmp_path: Path
 ) -> None:
     """Earlier versions read the same archives, and would take this for a damaged trail."""
     publish_format_level(HostDisk(tmp_path / "domain", public=True), 2)
@@ -93,7 +91,7 @@ def test_nothing_is_archived_before_the_upgrade_is_finished(
 
 
 def test_a_trail_can_be_moved_as_a_whole(
-    trail: IdentityAuditTrail, archived: IdentityTrailArchiverView, tmp_path: Path
+    trail: IdentityAuditTrail, archived: ArchivableIdentityTrail, tmp_path: Path
 ) -> None:
     """That is what an operator does with one that was changed. Without its newest part alone, it gets no more."""
     folder = tmp_path / format_trail_directory_name(SERVICE.operator.id)

@@ -224,7 +224,7 @@ def _uses_current_material(metadata: KeyMetadata, request: extension.DesignatedE
         raise ServiceError(
             "NotFoundException",
             f"{metadata.arn} has no key material {requested}. "
-            "To create it, set CurrentKeyMaterialId to the key's current material.",
+            "To create it, repeat the request with CurrentKeyMaterialId set to the ID of the key's current material.",
         )
     _reject_reserved_name(requested)
     if request.current_key_material_id not in get_material_names(newest):

@@ -44,7 +44,10 @@ def get_old_key_permissions(request: OldKeyAuthorizationRequest) -> RequiredPerm
 
 
 def get_old_key_conditions(inputs: conditions.ConditionInputs[OldKeyAuthorizationRequest]) -> conditions.ConditionKeys:
-    """Return the condition keys of the encryption context, and ``keystead:NewKey`` if the new key exists."""
+    """Return the condition keys with which the old key's policy authorizes re-keying.
+
+    They describe the encryption context, and ``keystead:NewKey`` names the destination key if that key exists.
+    """
     request = inputs.request
     values = conditions.get_encryption_context_conditions(request.encryption_context)
     return values | {"keystead:newkey": request.new_key} if request.new_key else values

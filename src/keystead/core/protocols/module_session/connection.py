@@ -97,7 +97,7 @@ class ModuleSideConnection:
         UnknownOperator. Errors of ``FrameReceiver.open`` pass through. Any error closes the connection permanently.
         """
         try:
-            owner, frames = self._require_attached()
+            owner, frames = self._require_attached_session()
             _check_expiry(owner, now)
             # Checked for every frame, so that a removed operator is locked out before its session expires.
             if owner.operator not in operators:
@@ -110,14 +110,14 @@ class ModuleSideConnection:
 
     def seal(self, content: Buffer) -> bytes:
         """Encrypt the response to the oldest pending request, and return it as a frame; raises NotAttached."""
-        _, frames = self._require_attached()
+        _, frames = self._require_attached_session()
         return frames.sender.seal(content)
 
     def close(self) -> None:
         """Close the connection and discard its keys."""
         self._discard_session(ConnectionTransition.END)
 
-    def _require_attached(self) -> tuple[SessionOwner, FrameEndpoint]:
+    def _require_attached_session(self) -> tuple[SessionOwner, FrameEndpoint]:
         if (self.state, ConnectionTransition.FRAME) not in TRANSITIONS or self._owner is None or self._frames is None:
             raise NotAttached("no session is attached to this connection")
         return self._owner, self._frames

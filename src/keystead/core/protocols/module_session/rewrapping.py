@@ -18,7 +18,7 @@ from keystead.errors import REFUSAL_CLASSES_BY_WIRE_CODE, FormatError, Refusal
 REWRAP_FRAME_TYPE: Final = 2
 """The first byte of the content of a RewrapRequest or RewrapResponse."""
 USAGE_FRAME_TYPE: Final = 3
-"""The first byte of a UsageResponse, and the only byte of the request for it."""
+"""The first byte of a DomainKeyUsageResponse, and the only byte of the request for it."""
 MAX_RECORDS_PER_REWRAP_REQUEST: Final = 256
 
 Count = Annotated[int, msgspec.Meta(ge=0, lt=2**53)]
@@ -70,7 +70,7 @@ class DomainKeyUsage(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """Number of refusals because the domain key is retired."""
 
 
-class UsageResponse(msgspec.Struct, frozen=True, array_like=True, gc=False):
+class DomainKeyUsageResponse(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """The counters of every domain key that the module has used since it started."""
 
     usages: tuple[DomainKeyUsage, ...]
@@ -78,7 +78,7 @@ class UsageResponse(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 _REQUEST_CODEC: Final[StrictCodec[RewrapRequest]] = StrictCodec(RewrapRequest, "records to rewrap")
 _RESPONSE_CODEC: Final[StrictCodec[RewrapResponse]] = StrictCodec(RewrapResponse, "rewrapped records")
-_USAGE_CODEC: Final[StrictCodec[UsageResponse]] = StrictCodec(UsageResponse, "usages")
+_DOMAIN_KEY_USAGE_CODEC: Final[StrictCodec[DomainKeyUsageResponse]] = StrictCodec(DomainKeyUsageResponse, "usages")
 
 
 def encode_rewrap_request(records: tuple[WrappedKeyRecord, ...]) -> bytes:
@@ -114,9 +114,9 @@ def decode_usage_request(content: Buffer) -> None:
 
 def encode_usage_response(usages: tuple[DomainKeyUsage, ...]) -> bytes:
     """Encode a module's domain key usage counters, as the content of a frame."""
-    return bytes((USAGE_FRAME_TYPE,)) + _USAGE_CODEC.encode(UsageResponse(usages))
+    return bytes((USAGE_FRAME_TYPE,)) + _DOMAIN_KEY_USAGE_CODEC.encode(DomainKeyUsageResponse(usages))
 
 
-def decode_usage_response(content: Buffer) -> UsageResponse:
+def decode_usage_response(content: Buffer) -> DomainKeyUsageResponse:
     """Return the usage counters in a response frame; raises FormatError."""
-    return _USAGE_CODEC.decode(strip_content_type_byte(USAGE_FRAME_TYPE, content))
+    return _DOMAIN_KEY_USAGE_CODEC.decode(strip_content_type_byte(USAGE_FRAME_TYPE, content))
