@@ -53,7 +53,7 @@ def test_the_region_of_a_replica_demands_the_signature_too(monkeypatch: pytest.M
     key = regions.replicated(Policy=policy)
     prover = regions.of[FAR].front_end.prover
     prove = prover.prove
-    monkeypatch.setattr(prover, "issue_proof", lambda claims, _signature: prove(claims))
+    monkeypatch.setattr(prover, "prove", lambda claims, _signature: prove(claims))
     assert (
         regions.call(NEAR, "ReplicateKey", KeyId=key, ReplicaRegion=FAR, Policy=policy).error == "AccessDeniedException"
     )
