@@ -79,7 +79,7 @@ class HostDisk:
         self._mode = _PUBLIC_FILE_MODE if public else _FILE_MODE
 
     def lock(self, *, wait: bool = False) -> None:
-        """Lock the directory until ``release`` or the end of this process.
+        """Lock the directory until ``unlock`` or the end of this process.
 
         If another process holds the lock, raises OperatorError, or blocks if ``wait``. Lock the directory before
         reading files that you will replace.
@@ -216,7 +216,7 @@ class HostLog:
         """Append to the current file, durably.
 
         Raises NotWrittenDown if the disk is full or fails. The end of the file is undefined then, so the next call must
-        be ``begin``.
+        be ``start_file``.
         """
         end = self._end + len(content)
         try:  # not ``_translate_disk_errors``: this runs for every frame, and a generator is slow

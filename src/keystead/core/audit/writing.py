@@ -81,6 +81,8 @@ class AuditTrail:
         self.author: Final = derive_writer_id(blocks.build_header(signer.public, 1, 0, blocks.INITIAL_CHAIN_DIGEST))
         self._size = 0
         """Size of the current audit file in bytes; 0 if the next block starts a new file."""
+        self._finished_size = 0
+        """Size in bytes of the audit file that this process finished last; 0 if it has finished none."""
         self._first_record_time = 0
         """Time of the first record in the current audit file; 0 if it has none yet."""
         self._last_record_time = 0
@@ -186,8 +188,10 @@ class AuditTrail:
 
     def read_live_file(self, part: int, start: int, size: int) -> bytes:
         """Return a chunk of an audit file that may still grow; raises OSError."""
-        if part == self._part and self._size:
-            size = min(size, max(self._size - start, 0))
+        # Even a finished file ends in preallocated zeros until the next one begins. A reader that saw them and then
+        # found them gone would conclude that the audit trail was replaced.
+        if part == self._part and (written := self._size or self._finished_size):
+            size = min(size, max(written - start, 0))
         return self._log.read(part, start, size)
 
     def remove(self, part: int, digest: bytes) -> None:
@@ -206,7 +210,7 @@ class AuditTrail:
 
     def _finish_audit_file(self) -> None:
         self.sign()
-        self._size = 0
+        self._finished_size, self._size = self._size or self._finished_size, 0
 
     def _ensure_open_audit_file(self) -> None:
         if self._has_failed or not self._size:

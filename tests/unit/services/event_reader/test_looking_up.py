@@ -13,6 +13,7 @@ from keystead.core.format_level import MAX_SUPPORTED_FORMAT_LEVEL
 from keystead.core.protocols.aws_json.extension import LOOKUP_EVENTS_OPERATION
 from keystead.core.protocols.proof import IdentityPolicyClaims
 from keystead.errors import ServiceError
+from keystead.host.system import HostLog
 from keystead.identifiers import AliasName, KeyId, alias_arn, key_arn
 from keystead.services.event_reader import server
 from keystead.services.event_reader.server import POLL_INTERVAL_SECONDS
@@ -256,6 +257,21 @@ def test_the_index_is_built_again(lookup: EventLookupHost) -> None:
     encrypt(lookup, key)
     assert lookup.names() == ["Encrypt"]
     assert [event for event, _ in lookup.reports] == ["events_indexed_again"]
+
+
+def test_the_index_is_kept_when_a_module_begins_a_new_audit_file(lookup, tmp_path, monkeypatch):
+    """On a real disk, a finished file ends in preallocated zeros until the next file begins, and then shrinks."""
+    host = lookup.hosts["module-2"]
+    monkeypatch.setattr("tests.simulators.modules.MemoryLog", lambda _: HostLog(tmp_path / "trail"))
+    host.start()
+    lookup.front_ends = lookup.sessions()
+    key = lookup.key()
+    for count in (1, 2, 3):
+        encrypt(lookup, key, module=1)
+        host.module.trail.rotate_file_if_older(lookup.domain.clock.time + 1)  # as when the archiver polls
+        assert lookup.names() == ["Encrypt"] * count + ["CreateKey"]
+    host.log.close()
+    assert lookup.reports == []
 
 
 def test_a_module_is_followed_while_it_runs(lookup: EventLookupHost) -> None:
