@@ -75,6 +75,8 @@ def form(answer: Any) -> Any:
 def assert_commands_have_the_same_output(release: Path, data: Path) -> None:
     """The output with ``--json`` has the same members with the same types."""
     for command, then in json.loads((release / "answers.json").read_text()).items():
+        if ON_POSTGRESQL and command == "env":
+            then.pop("AWS_ENDPOINT_URL_S3", None)  # these installations run no storage service
         ended = keystead(*command.split(), "--data", str(data), "--json")
         assert ended.returncode in {ExitStatus.DONE, ExitStatus.WAITING}, ended.stderr
         now = json.loads(ended.stdout.partition("\n{")[0])
