@@ -89,6 +89,8 @@ class ProtectedMemoryArena:
         """Whether all memory so far is at least locked."""
         self.mapped_bytes = 0
         """The amount of memory mapped so far. It is never returned to the kernel."""
+        self.owner_pid = 0
+        """The process that has the memory mapped; 0 until it first forks, which saves a system call per wipe."""
 
     def allocate(self, size: int) -> memoryview:
         """Return a zeroed block of at least ``size`` bytes."""
@@ -206,7 +208,8 @@ class Secret:
             return
         self._wiped = True
         self.view.release()
-        if self._arena is _arena:
+        # A forked child can drop secrets before it gets its own arena, when an earlier fork hook collects garbage.
+        if self._arena is _arena and (not _arena.owner_pid or _arena.owner_pid == os.getpid()):
             block = self._piece
             block[:] = bytes(len(block))
             _arena.free(block)
@@ -249,10 +252,14 @@ def get_arena() -> ProtectedMemoryArena:
     return _arena
 
 
+def _record_owner_before_fork() -> None:
+    _arena.owner_pid = os.getpid()
+
+
 def _reset_arena_after_fork() -> None:
     # A forked child does not have these pages. It must not touch inherited secrets, and gets an arena of its own.
     global _arena  # noqa: PLW0603 - a process has one arena, and a fork makes another process
     _arena = ProtectedMemoryArena()
 
 
-os.register_at_fork(after_in_child=_reset_arena_after_fork)
+os.register_at_fork(before=_record_owner_before_fork, after_in_child=_reset_arena_after_fork)

@@ -161,3 +161,21 @@ def test_pages_that_the_kernel_withholds_do_not_end_the_process() -> None:
     program = _LOCKED.replace("arena._map_secret_memory = lambda size: None", _WITHHELD)
     done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True)
     assert done.stdout.split() == ["False", "True"]
+
+
+_DROPPED_DURING_FORK = """
+import os
+secrets = []
+os.register_at_fork(after_in_child=secrets.clear)
+from keystead.primitives.secret import Secret
+secrets.append(Secret.zeros(32))
+if os.fork() == 0:
+    os._exit(0)
+print(os.waitstatus_to_exitcode(os.wait()[1]))
+"""
+
+
+def test_a_child_survives_dropping_a_secret_in_an_earlier_fork_hook() -> None:
+    """The garbage collector can do that in the hook of ``threading``, when the parent's memory is already unmapped."""
+    done = subprocess.run([sys.executable, "-c", _DROPPED_DURING_FORK], capture_output=True, text=True, check=True)
+    assert done.stdout.split() == ["0"]
