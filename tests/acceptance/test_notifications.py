@@ -24,12 +24,14 @@ pytestmark = pytest.mark.slow
 
 @contextmanager
 def receiver() -> Iterator[tuple[str, SimpleQueue[dict[str, Any]]]]:
-    """Run a web server; return its URL and a queue of the requests that it gets."""
+    """Run a webhook; return its URL and a queue of the notices that it receives, except low disk space."""
     posted: SimpleQueue[dict[str, Any]] = SimpleQueue()
 
     class Handler(BaseHTTPRequestHandler):
         def do_POST(self) -> None:
-            posted.put(json.loads(self.rfile.read(int(self.headers["Content-Length"]))))
+            notice = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
+            if notice["event"] != "audit_disk_short":  # depends on how full the test machine's disk is
+                posted.put(notice)
             self.send_response(200)
             self.end_headers()
 
@@ -39,18 +41,20 @@ def receiver() -> Iterator[tuple[str, SimpleQueue[dict[str, Any]]]]:
     with HTTPServer(("127.0.0.1", 0), Handler) as server:
         serving = Thread(target=server.serve_forever, args=(0.01,))
         serving.start()
-        yield f"http://127.0.0.1:{server.server_port}/", posted
-        server.shutdown()
-        serving.join()
+        try:
+            yield f"http://127.0.0.1:{server.server_port}/", posted
+        finally:
+            server.shutdown()
+            serving.join()
 
 
 def test_operators_are_notified_of_a_missing_member_and_of_its_return(tmp_path: Path) -> None:
     """Each channel names the member. When it returns, the change is installed without further action."""
     port = find_free_port()
     with (
+        ThreadPoolExecutor(1) as operator,  # closed last: after a failure, the change ends only when the services stop
         receiver() as (url, posted),
         running_services(tmp_path / "data", notify=[url], notify_after=1, metrics_port=port) as roles,
-        ThreadPoolExecutor(1) as operator,
     ):
         roles.kill("module-2")
         changing = operator.submit(DomainOperator(roles).change, AddDomainKey())
