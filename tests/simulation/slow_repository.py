@@ -27,6 +27,8 @@ class SlowRepository(KeyReader, KeyWriter):
         await asyncio.sleep(self._latency())
         return found
 
+    get_durable_record = get_record
+
     async def resolve_alias(self, account: AccountId, region: Region, name: AliasName) -> KeyId | None:
         """Return the key of an alias, possibly outdated."""
         await asyncio.sleep(self._latency())

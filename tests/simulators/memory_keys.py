@@ -73,6 +73,10 @@ class MemoryKeyRepository(
         found = self._state.keys.get(key_id)
         return None if found is None or owner not in {None, found[0]} else found[1]
 
+    async def get_durable_record(self, key_id: KeyId, owner: KeyOwner | None = None) -> KeyRecord | None:
+        """Return one key's record. Every stored record is durable."""
+        return await self.get_record(key_id, owner)
+
     async def resolve_alias(self, account: AccountId, region: Region, name: AliasName) -> KeyId | None:
         """Return the key that an alias points to."""
         return self._state.aliases.get(((account, region), name))

@@ -21,6 +21,7 @@ from keystead.core.protocols.module_session import work
 from keystead.core.protocols.module_session.work import (
     BATCH_UNFINISHED_CODE,
     NOT_READY_CODE,
+    UNCONFIRMED_MATERIAL_CODE,
     WorkItem,
     WorkItemResult,
     resume_batch,
@@ -152,7 +153,7 @@ class RequestExecutor:
 
         A module computes a key's next state from the record sent with the request. If the stored record has changed
         since, the change is not written, and the request is retried with the stored record. It is also retried if a
-        stale cached record may have caused a rejection.
+        stale cached record may have caused a rejection, or after confirming that new key material is durable.
 
         Raises:
             ServiceError: any that ``RecordLocator.locate`` raises; AlreadyExistsException if a name is taken;
@@ -184,10 +185,17 @@ class RequestExecutor:
                 return await self._finish_batch(admitted, outcome) if is_first else ExecutedRequest(outcome)
             if outcome.change is not None:
                 await self._back_off(attempt)
-            located = None
+            located = await self._confirm_material(admitted) if outcome.code == UNCONFIRMED_MATERIAL_CODE else None
         raise errors.ServiceError(
             "ThrottlingException", "Too many concurrent requests are changing this key or creating keys."
         )
+
+    async def _confirm_material(self, admitted: AdmittedRequest) -> RequestWithKeyRecords:
+        """Read the request's keys again once they are durable, and report that to the modules."""
+        await ensure_task()
+        located = await self._records.locate(admitted, durable=True)
+        self._modules.announce([key.head for key in located.item.keys])
+        return located
 
     async def _finish_batch(self, admitted: AdmittedRequest, outcome: WorkItemResult) -> ExecutedRequest:
         """Execute the remaining parts of a batch, and return the combined results or the error that ended it."""

@@ -67,8 +67,10 @@ class RecordLocator:
             keys.append(key_lookup.trim_record(record))
         return _build_located_request(admitted, tuple(keys), (), fresh=not keys)
 
-    async def locate(self, admitted: AdmittedRequest) -> RequestWithKeyRecords:
+    async def locate(self, admitted: AdmittedRequest, *, durable: bool = False) -> RequestWithKeyRecords:
         """Return the request with records freshly read from the repository.
+
+        With ``durable``, wait until a database failover can no longer discard the keys that the request uses.
 
         Raises:
             ServiceError: a key identifier is malformed, or the key does not exist.
@@ -77,7 +79,9 @@ class RecordLocator:
         """
         lookup = _plan_lookup(admitted)
         if isinstance(lookup, OptionalKeysLookup):
-            found = await asyncio.gather(*[self._read_record(admitted, key_lookup) for key_lookup in lookup.lookups])
+            found = await asyncio.gather(
+                *[self._read_record(admitted, key_lookup, durable=durable) for key_lookup in lookup.lookups]
+            )
             return _build_located_request(
                 admitted, tuple([record for record in found if record is not None]), (), fresh=True
             )
@@ -86,23 +90,35 @@ class RecordLocator:
                 admitted, *await self._read_page(lookup, admitted.authenticated.proof), fresh=True
             )
         in_order = lookup.list_callers_keys_first(admitted.authenticated.account)
-        records = {index: await self._require_record(admitted, index, key_lookup) for index, key_lookup in in_order}
+        records = {
+            index: await self._require_record(admitted, index, key_lookup, durable=durable)
+            for index, key_lookup in in_order
+        }
         return _build_located_request(admitted, tuple([records[index] for index in sorted(records)]), (), fresh=True)
 
-    async def _require_record(self, admitted: AdmittedRequest, index: int, key_lookup: KeyLookup) -> KeyRecord:
-        record = await self._read_record(admitted, key_lookup)
+    async def _require_record(
+        self, admitted: AdmittedRequest, index: int, key_lookup: KeyLookup, *, durable: bool
+    ) -> KeyRecord:
+        record = await self._read_record(admitted, key_lookup, durable=durable)
         if record is None:
             claims = read_unverified_claims(admitted.authenticated.proof)
             raise admitted.operation.build_not_found_error(admitted.request, claims, index, key_lookup.reference)
         return record
 
-    async def _read_record(self, admitted: AdmittedRequest, key_lookup: KeyLookup) -> KeyRecord | None:
+    async def _read_record(
+        self, admitted: AdmittedRequest, key_lookup: KeyLookup, *, durable: bool
+    ) -> KeyRecord | None:
         # Never read from a standby for a change: a stale record could make the change look already applied, and
         # then no write would detect the conflict.
         may_lag = not admitted.operation.has_extra_stages
         key_id = await self._resolve_key_id(key_lookup.reference, may_lag=may_lag)
+        if key_id is None:
+            return None
         owner = _get_owner(key_lookup.reference)
-        record = None if key_id is None else await self._cache.read_record(key_id, owner, may_lag=may_lag)
+        if durable:
+            record = await self._cache.read_durable_record(key_id, owner)
+        else:
+            record = await self._cache.read_record(key_id, owner, may_lag=may_lag)
         return None if record is None else key_lookup.trim_record(record)
 
     async def _resolve_key_id(self, reference: KeyReference, *, may_lag: bool = False) -> KeyId | None:

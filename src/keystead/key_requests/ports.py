@@ -22,7 +22,7 @@ class SecurityModules(Protocol):
         """
 
     def announce(self, heads: Sequence[bytes]) -> None:
-        """Send newly written metadata records to all modules, so that they reject older versions from now on."""
+        """Send durably stored metadata records to all modules, which then use their material and reject older ones."""
 
 
 class StandbyDatabases(Protocol):

@@ -67,6 +67,16 @@ class RecordsCache:
             self._raise_if_reading_from_standby()
         return record
 
+    async def read_durable_record(self, key_id: KeyId, owner: KeyOwner | None = None) -> KeyRecord | None:
+        """Read a record once a failover can no longer discard it, and cache it. This needs a primary."""
+        if self.standbys is not None and self.standbys.are_in_use():
+            raise RepositoryUnavailable("the database has no primary, so new key material cannot be confirmed")
+        now, stamp = self._clock.monotonic(), self._stamps.get_stamp(key_id)
+        record = await self._reader.get_durable_record(key_id, owner)
+        if record is not None:
+            self._records.put(key_id, (owner, record), now, stamp)
+        return record
+
     async def read_alias(self, alias: AliasReference, *, may_lag: bool = False) -> KeyId | None:
         """Read an alias's target key from the repository, and cache it. With ``may_lag`` a standby may respond."""
         now, stamp = self._clock.monotonic(), self._stamps.get_stamp(alias)

@@ -57,6 +57,12 @@ class Queries(Protocol):
     async def fetch(self, statement: str, values: Sequence[Value] = ()) -> Rows:
         """Return the rows of a quick query, which reads one snapshot; raises RepositoryUnavailable."""
 
+    async def fetch_durable(self, statement: str, values: Sequence[Value] = ()) -> Rows:
+        """Return the rows of a quick query once they are as durable as an acknowledged write.
+
+        ``fetch`` may return changes that a failover will discard. Raises RepositoryUnavailable.
+        """
+
 
 class Database(Queries, Protocol):
     """A shared database. Every method may raise RepositoryUnavailable, whose message contains no stored values."""

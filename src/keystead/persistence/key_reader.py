@@ -80,6 +80,11 @@ class SqlKeyReader(KeyReader, SealedMetadataReader):
         rows = await self._database.fetch(SELECT_KEY_RECORD, (key_id, key_id, key_id))
         return _build_key_record(rows, owner) if rows else None
 
+    async def get_durable_record(self, key_id: KeyId, owner: KeyOwner | None = None) -> KeyRecord | None:
+        """Return a key's stored record like ``get_record``, but only once a failover can no longer discard it."""
+        rows = await self._database.fetch_durable(SELECT_KEY_RECORD, (key_id, key_id, key_id))
+        return _build_key_record(rows, owner) if rows else None
+
     async def resolve_alias(self, account: AccountId, region: Region, name: AliasName) -> KeyId | None:
         """Return the ID of the key that an alias points to; raises RecordError for a malformed row."""
         if "\0" in name:  # clients can send any name, and PostgreSQL rejects this character

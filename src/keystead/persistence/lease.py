@@ -80,6 +80,10 @@ class LeaseGuardedDatabase(database.Database):
         """Return the rows of a quick query on the underlying database."""
         return await self._shared.fetch(statement, values)
 
+    async def fetch_durable(self, statement: str, values: Sequence[database.Value] = ()) -> database.Rows:
+        """Run ``Database.fetch_durable`` on the underlying database."""
+        return await self._shared.fetch_durable(statement, values)
+
     async def scan(self, statement: str, values: Sequence[database.Value] = ()) -> database.Rows:
         """Return the rows of a potentially slow query on the underlying database."""
         return await self._shared.scan(statement, values)

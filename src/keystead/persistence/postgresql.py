@@ -79,6 +79,22 @@ class PostgresqlDatabase(database.Database):
         """Return the rows of a query, which reads one snapshot."""
         return await self._fetch(statement, values, STATEMENT_TIMEOUT_SECONDS)
 
+    async def fetch_durable(self, statement: str, values: Sequence[database.Value] = ()) -> database.Rows:
+        """Return the rows of a query once the synchronous standby, if there is one, has them too."""
+
+        async def fetch_and_commit(connection: Connection) -> database.Rows:
+            await connection.execute(_BEGIN_REPLICATED_TRANSACTION_SQL)
+            rows: database.Rows = await connection.fetch(translate_statement(statement), *values)
+            await connection.execute("COMMIT")
+            return rows
+
+        # The commit can block, so take a write connection: the other reads then still find a free one.
+        writer = await self._writers.get()
+        try:
+            return await self._run_with_retries(fetch_and_commit)
+        finally:
+            self._writers.put_nowait(writer)
+
     async def scan(self, statement: str, values: Sequence[database.Value] = ()) -> database.Rows:
         """Return the rows of a query that may take long."""
         return await self._fetch(statement, values, SCAN_TIMEOUT_SECONDS)
@@ -205,6 +221,12 @@ WHERE flush_lsn IS NULL OR flush_lsn < CAST(CAST(? AS TEXT) AS pg_lsn)
 UNION ALL SELECT CAST(slot_name AS TEXT) FROM pg_replication_slots WHERE slot_type = 'physical' AND NOT active
 """
 """Database users without the role ``pg_monitor`` see no WAL positions, so every standby appears to lag for them."""
+_BEGIN_REPLICATED_TRANSACTION_SQL: Final = "BEGIN; SELECT pg_logical_emit_message(true, 'keystead', '')"
+"""Begins a transaction whose commit waits until the synchronous standby has all earlier changes.
+
+Only a transaction that writes to the write-ahead log waits. An empty message does that without changing a table, so a
+user with read-only privileges can send it too. A standby rejects it.
+"""
 _BEGIN_NUMBERED_TRANSACTION_SQL: Final = """
 BEGIN; INSERT INTO writers (name, number) VALUES ('\\x{0}', {1})
 ON CONFLICT (name) DO UPDATE SET number = excluded.number

@@ -212,6 +212,8 @@ class SqliteDatabase(database.Database):
         """Return the rows of a quick query, on this thread."""
         return _fetch_rows(self._read_connection, statement, values)
 
+    fetch_durable = fetch  # SQLite shows a change only once it is on the disk
+
     async def scan(self, statement: str, values: Sequence[database.Value] = ()) -> database.Rows:
         """Return the rows of a query that may take long, on another thread, one query at a time."""
         async with self._scan_lock:

@@ -18,6 +18,9 @@ class KeyReader(Protocol):
         With ``owner``, also None if the key belongs to another account or region.
         """
 
+    async def get_durable_record(self, key_id: KeyId, owner: KeyOwner | None = None) -> KeyRecord | None:
+        """Return a key like ``get_record``, but only once a database failover can no longer discard it."""
+
     async def resolve_alias(self, account: AccountId, region: Region, name: AliasName) -> KeyId | None:
         """Return the id of the key that an alias points to according to the index, or None."""
 

@@ -82,7 +82,8 @@ class ModuleHandler(ChannelHandler):
             # requests.
             if operator not in module.serve_operators:
                 raise NotPermitted("the sender lacks the 'serve' permission, which is required to submit KMS requests")
-            return module.executor.execute_frame(content, operator, now)
+            _, client_level = module.client_levels[self._connection]
+            return module.executor.execute_frame(content, operator, client_level, now)
         if kind not in {REWRAP_FRAME_TYPE, USAGE_FRAME_TYPE}:
             raise FormatError("the frame contains an unknown kind of content")
         # Stops a front end (T3) from rewrapping an old record, which would let a shredded key survive a rotation (L8).

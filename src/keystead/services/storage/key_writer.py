@@ -22,7 +22,7 @@ class PollingKeyWriter(KeyWriter):
         self._reader = reader
 
     async def apply(self, change: KeyTransaction, *, revokes_access: bool = False) -> None:  # noqa: ARG002 - it only creates
-        """Return once a new key is stored.
+        """Return once a new key is stored durably.
 
         Raises DuplicateError if another key has its alias, and PeerUnavailable if no coordinator stores it in time. An
         update of a key's last-used time is not worth waiting for, and raises RepositoryUnavailable immediately.
@@ -30,7 +30,7 @@ class PollingKeyWriter(KeyWriter):
         if all(key.replaces for key in change.keys):
             raise RepositoryUnavailable("only the coordinator records when a key was last used")
         for _ in range(_MAX_POLL_ATTEMPTS):
-            if await self._reader.get_record(change.keys[0].key_id) is not None:
+            if await self._reader.get_durable_record(change.keys[0].key_id) is not None:
                 return
             for alias in change.aliases:
                 if await self._reader.resolve_alias(alias.account, alias.region, alias.name) is not None:

@@ -515,7 +515,7 @@ def test_arbitrary_content_is_refused_or_fails_alone(content: bytes, garbage: by
     executor = SHARED.domain.hosts[0].module.executor
     audience, now = SHARED.session.operator, SHARED.domain.clock.now()
     with pytest.raises(FormatError):
-        executor.execute_frame(b"\x01" + content, audience, now)
+        executor.execute_frame(b"\x01" + content, audience, 4, now)
     record = KeyRecord(garbage, {1: garbage}, {"policy": garbage})
     items = (
         WorkItem(garbage, garbage, (record,)),

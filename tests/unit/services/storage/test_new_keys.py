@@ -16,7 +16,7 @@ def changed(replaces, found_after, owner_of_alias=None):
     class Reader:
         looks = 0
 
-        async def get_record(self, _key_id):
+        async def get_durable_record(self, _key_id):
             self.looks += 1
             return "record" if self.looks > found_after else None
 

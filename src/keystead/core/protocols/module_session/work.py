@@ -35,7 +35,9 @@ BATCH_UNFINISHED_CODE: Final = "Unfinished"
 """A batch is partly done, and the body has the results so far. Resubmit it with ``resume_batch``."""
 NOT_READY_CODE: Final = "NotReady"
 """The module is not ready for the request: resubmit it shortly. Not an AWS error code."""
-RETRYABLE_ERROR_CODES: Final = frozenset((OUTDATED_RECORDS_CODE, NOT_READY_CODE))
+UNCONFIRMED_MATERIAL_CODE: Final = "Unconfirmed"
+"""New key material may not be stored durably yet: confirm that it is, and resubmit. Not an AWS error code."""
+RETRYABLE_ERROR_CODES: Final = frozenset((OUTDATED_RECORDS_CODE, NOT_READY_CODE, UNCONFIRMED_MATERIAL_CODE))
 _encoder: Final = msgspec.msgpack.Encoder()
 _KMS_REQUEST_FRAME_PREFIX: Final = bytes((KMS_REQUEST_FRAME_TYPE,))
 _FINISHED_ITEM_COUNT_BYTES: Final = 4

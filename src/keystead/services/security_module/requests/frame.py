@@ -7,7 +7,7 @@ of ``stages``:
 
 1. ``verify_item`` checks that an authentication service vouches for exactly this request body.
 2. ``decode_item`` parses and validates the body.
-3. ``load_keys`` decrypts the key records, and rejects outdated ones.
+3. ``load_keys`` decrypts the key records, and rejects outdated ones, and those with new material that is not confirmed.
 4. ``execute_item`` checks that these are the keys that the request names, evaluates policies and key states, and runs
    the operation.
 
@@ -50,6 +50,7 @@ from keystead.primitives.secret import wipe
 from keystead.services.security_module.event_log import EventLog
 from keystead.services.security_module.requests.audit_trail import build_audit_block
 from keystead.services.security_module.requests.forwarded import ForwardedChangeQueue
+from keystead.services.security_module.requests.new_material import NewMaterialGuard
 from keystead.services.security_module.requests.records import DecryptedKeyRecordCache, FrameKeyRecords, RollbackGuard
 from keystead.services.security_module.requests.sessions import SessionManager
 from keystead.services.security_module.requests.stages import (
@@ -69,6 +70,8 @@ T = TypeVar("T")
 U = TypeVar("U")
 E = TypeVar("E")
 INTERNAL_ERROR_CODE: Final = "KMSInternalException"
+_MIN_CLIENT_LEVEL_FOR_CONFIRMATION: Final = 4
+"""Front ends that support only an earlier format level cannot confirm new key material, so they are not asked to."""
 BATCH_CPU_BUDGET_SECONDS: Final = 0.01
 """CPU time after which a frame's batch operations return unfinished, so that the module can serve other clients."""
 BATCH_TIMEOUT_SECONDS: Final = 0.05
@@ -143,6 +146,7 @@ class RequestExecutor:
         self._dependencies = RequestDependencies(vault, self._authorizer, peers)
         self._cache = DecryptedKeyRecordCache(vault)
         self._rollback_guard = RollbackGuard()
+        self._material_guard = NewMaterialGuard()
         self._record = record
         self.forwarded_changes = ForwardedChangeQueue()
         """Changes that the coordinator must store for services without write access."""
@@ -176,8 +180,10 @@ class RequestExecutor:
         except ServiceError:
             raise RecordError("the record is outdated") from None
 
-    def execute_frame(self, content: Buffer, audience: OperatorId, now: int) -> bytearray:
+    def execute_frame(self, content: Buffer, audience: OperatorId, client_level: int, now: int) -> bytearray:
         """Execute a frame of requests, and return the response in a buffer that the caller wipes.
+
+        ``client_level`` is the highest format level that the sender supports.
 
         Raises FormatError; NotWrittenDown if the audit trail cannot be written; and DeviceUnavailable or NotInDevice if
         another module has to execute the frame. After an error, no request of the frame gets a response.
@@ -188,7 +194,8 @@ class RequestExecutor:
         records = FrameKeyRecords(work.records, self._cache, self._rollback_guard, self._throttle, now)
         # A frame with records but no requests is how a front end announces the changes that it has committed.
         if not work.items:
-            records.track_committed_records()
+            records.track_committed_records(self._material_guard)
+        material_guard = self._material_guard if client_level >= _MIN_CLIENT_LEVEL_FOR_CONFIRMATION else None
 
         def build_error_outcome(index: int, error: Exception) -> WorkItemResult:
             return self._convert_error_to_outcome(work.items[index], error)
@@ -201,7 +208,9 @@ class RequestExecutor:
         )
         decoded = run_stage(decode_item, verified, WorkItemResult, build_error_outcome)
         self._count_operations(decoded)
-        with_keys = run_stage(lambda item: load_keys(item, records), decoded, WorkItemResult, build_error_outcome)
+        with_keys = run_stage(
+            lambda item: load_keys(item, records, material_guard, now), decoded, WorkItemResult, build_error_outcome
+        )
         batches: list[tuple[ItemWithKeys, tuple[BatchAuditGroup, ...]]] = []
         is_time_up = _BatchTimeBudget(self._clock).is_exhausted
         executed: list[WorkItemResult] = []

@@ -17,6 +17,7 @@ from keystead.core.policy.budget import EvaluationThrottle
 from keystead.core.protocols.module_session.work import OUTDATED_RECORDS_CODE
 from keystead.errors import RecordError, ServiceError
 from keystead.identifiers import KeyId
+from keystead.services.security_module.requests.new_material import UNCOMMITTED_CHANGE_WINDOW_MS, NewMaterialGuard
 from keystead.services.security_module.vault.vault import DomainVault
 
 MAX_TRACKED_KEYS: Final = 16_384
@@ -25,11 +26,6 @@ ROLLBACK_GRACE_MS: Final = 10_000
 """How long an honest front end may still send an outdated record.
 
 A front end caches records for one second, retries for two, and may have to wait for a custom key store.
-"""
-UNCOMMITTED_CHANGE_WINDOW_MS: Final = 15 * 60_000
-"""How long after a change a front end may still read it from a database server that never commits it.
-
-A primary that is cut off from its standbys shows such changes until it is demoted.
 """
 MAX_CACHED_RECORDS: Final = 4096
 MAX_CACHED_BYTES: Final = 8 * 1024 * 1024
@@ -175,11 +171,13 @@ class FrameKeyRecords:
                 self._rollback_guard.check(key.metadata, self._now)
         return keys
 
-    def track_committed_records(self) -> None:
-        """Record the generations (change counters) of key records that a front end reports as committed."""
+    def track_committed_records(self, material_guard: NewMaterialGuard) -> None:
+        """Track the newest material and the generation of key records that a front end reports as committed."""
         for record in self._records:
             with suppress(ServiceError, RecordError):  # outdated, or does not decrypt
-                self._rollback_guard.check(self._cache.open(record).metadata, self._now, is_committed=True)
+                metadata = self._cache.open(record).metadata
+                self._rollback_guard.check(metadata, self._now, is_committed=True)
+                material_guard.confirm(metadata, self._now)
 
     def open_key(self, index: int) -> VerifiedKeyRecord:
         """Decrypt the key record at this index, and check that it is not outdated; raises RecordError.

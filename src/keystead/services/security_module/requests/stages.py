@@ -27,12 +27,13 @@ from keystead.core.operations.operation import Operation, perform_operation
 from keystead.core.operations.recipients import RecipientVerifier
 from keystead.core.operations.table import find_operation
 from keystead.core.protocols.aws_json.decoding import decode_request
-from keystead.core.protocols.aws_json.extension import BATCH_OPERATIONS
+from keystead.core.protocols.aws_json.extension import BATCH_OPERATIONS, DECRYPT_BATCH_OPERATION
 from keystead.core.protocols.aws_json.model import Shape
 from keystead.core.protocols.aws_json.rendering import encode_response_body
 from keystead.core.protocols.module_session.work import (
     BATCH_UNFINISHED_CODE,
     OUTDATED_RECORDS_CODE,
+    UNCONFIRMED_MATERIAL_CODE,
     EncodedWorkItem,
     WorkItemResult,
     read_batch_progress,
@@ -44,6 +45,7 @@ from keystead.errors import MaterialLost, NeedsHigherLevel, ProofError, Refusal,
 from keystead.identifiers import AccountId, AliasName, OperatorId
 from keystead.primitives.digest import Mac
 from keystead.primitives.secret import wipe
+from keystead.services.security_module.requests.new_material import NewMaterialGuard
 from keystead.services.security_module.requests.records import FrameKeyRecords
 
 _ENCRYPTION_CONTEXT_FIELDS: Final = (
@@ -51,6 +53,8 @@ _ENCRYPTION_CONTEXT_FIELDS: Final = (
     "source_encryption_context",
     "destination_encryption_context",
 )
+_DECRYPT_AND_VERIFY_OPERATIONS: Final = frozenset({"Decrypt", DECRYPT_BATCH_OPERATION, "Verify", "VerifyMac"})
+"""Their results stay valid if the key material is lost, so they may use material that is not confirmed yet."""
 _MAX_RESPONSE_OVERHEAD_BYTES: Final = 2048
 """Upper bound on a response without its secrets and ciphertext, and on one item of a batch with its ciphertext."""
 _MAX_ENCODED_CIPHERTEXT_BYTES: Final = 8192 + 4
@@ -141,10 +145,13 @@ class ItemWithKeys(msgspec.Struct, frozen=True, gc=False):
     """A message from the other region that the request concerns, not yet verified; empty if there is none."""
 
 
-def load_keys(decoded: DecodedItem, records: FrameKeyRecords) -> ItemWithKeys:
+def load_keys(
+    decoded: DecodedItem, records: FrameKeyRecords, material_guard: NewMaterialGuard | None, now: int
+) -> ItemWithKeys:
     """Decrypt the records that the request names. Errors of ``FrameKeyRecords.open_keys`` pass through.
 
-    A page of a listing may contain keys that have changed since it was read.
+    A page of a listing may contain keys that have changed since it was read. Raises ServiceError with
+    UNCONFIRMED_MATERIAL_CODE if there is a ``material_guard`` and it withholds a key's material.
     """
     item = decoded.item
     try:
@@ -153,6 +160,10 @@ def load_keys(decoded: DecodedItem, records: FrameKeyRecords) -> ItemWithKeys:
         if error.code != OUTDATED_RECORDS_CODE or not _is_listing(decoded):
             raise
         keys = records.open_page(item.keys)
+    if material_guard is not None and decoded.operation.name not in _DECRYPT_AND_VERIFY_OPERATIONS:
+        for key in keys:
+            if material_guard.needs_confirmation(key, now):
+                raise ServiceError(UNCONFIRMED_MATERIAL_CODE)
     return ItemWithKeys(
         decoded.claims,
         decoded.operation,
