@@ -161,6 +161,58 @@ def test_a_change_that_only_a_cut_off_primary_had_is_harmless(tmp_path):
             assert run_command(data, "losses")["changes"] == 0
 
 
+@pytest.mark.parametrize("ending", ["failover", "standby returns", pytest.param("demotion and failover", marks=pytest.mark.soak)])
+def test_nothing_is_encrypted_under_a_rotation_that_a_failover_can_discard(tmp_path, ending):
+    """After a restart, a server shows a rotation that its standby never received, both as primary and as standby."""
+    data = tmp_path / "data"
+    with running_server() as primary, primary.standby() as standby:
+        url = f"{primary.url(primary.new_database())},{standby.directory}"
+        primary.query("ALTER SYSTEM SET synchronous_standby_names = 'standby'")
+        primary.query("SELECT pg_reload_conf()")
+        with running_keystead(data, "--database", url) as service:
+            kms = service.create_client(**NO_RETRIES)
+            key, other_key = create_key(kms)["KeyId"], create_key(kms)["KeyId"]
+
+            def encrypt():
+                return kms.encrypt(KeyId=key, Plaintext=b"payroll")["CiphertextBlob"]
+
+            def shows_the_rotation():
+                with suppress(ClientError):
+                    return kms.describe_key(KeyId=key)["KeyMetadata"]["CurrentKeyMaterialId"] != first_material
+
+            first_material = kms.describe_key(KeyId=key)["KeyMetadata"]["CurrentKeyMaterialId"]
+            ciphertexts = [encrypt()]
+            wait_for_evidence(data)
+            standby.stop("fast")
+            with pytest.raises(ClientError):
+                kms.rotate_key_on_demand(KeyId=key)
+            primary.stop()
+            if ending == "demotion and failover":
+                (primary.data / "standby.signal").touch()
+            primary.start("fsync=off")
+            wait_until(shows_the_rotation)
+
+            with suppress(ClientError):
+                ciphertexts.append(encrypt())
+            assert kms.decrypt(CiphertextBlob=ciphertexts[0])["Plaintext"] == b"payroll"
+            assert get_outcome(kms.encrypt, KeyId=other_key, Plaintext=b"x") == "served"
+
+            if ending == "standby returns":
+                standby.start("fsync=off")
+                wait_until(lambda: get_outcome(encrypt) == "served")
+                ciphertexts.append(encrypt())
+                primary.stop()
+            else:
+                primary.stop()
+                standby.start("fsync=off")
+            standby.promote()
+            wait_until(lambda: get_outcome(kms.create_key) == "served")
+            assert len(kms.list_key_rotations(KeyId=key)["Rotations"]) == (ending == "standby returns")
+            wait_until(lambda: bool(shows_the_rotation()) == (ending == "standby returns"))  # the cache has expired
+            for ciphertext in [*ciphertexts, encrypt()]:
+                assert kms.decrypt(CiphertextBlob=ciphertext)["Plaintext"] == b"payroll"
+
+
 def test_a_restored_backup_starts_an_epoch_in_which_older_evidence_does_not_count(tmp_path):
     data, restored, backup = tmp_path / "data", tmp_path / "restored", str(tmp_path / "backup")
     with running_keystead(data) as service:

@@ -433,10 +433,10 @@ class FrontEnd:
         derive_proof_key(self.voucher.key.view, derived)
         self.prover = ClaimsProver(derived)
 
-    def connect(self, host: int) -> OperatorPeer:
-        """Attach the session to a module of the domain."""
+    def connect(self, host: int, nonce: bytes = b"") -> OperatorPeer:
+        """Attach the session to a module of the domain. The default nonce reports format level 1."""
         peer = self.domain.hosts[host].peer()
-        answer = peer.attach(self.session, self.domain.randomness.token(16))
+        answer = peer.attach(self.session, nonce or self.domain.randomness.token(16))
         assert isinstance(answer, messages.AttachResponse), answer
         return peer
 

@@ -72,6 +72,7 @@ def test_services_work_with_their_rights_and_cannot_destroy_keys() -> None:
             await use_as_front_end(database)
         async with log_in(server, "storage") as database:
             assert await SqlKeyReader(database).get_record(KEY) is not None
+            assert await SqlKeyReader(database).get_durable_record(KEY) is not None
         for role in ("authentication", "keystores"):
             async with log_in(server, role) as database:
                 await SharedStore(database, IDENTITY_STORE_NAME, SimpleNamespace()).publish(b"sealed", 1, force=True)

@@ -1,0 +1,86 @@
+"""Modules use new key material only after a front end has confirmed that it is stored durably."""
+
+import json
+
+import pytest
+
+from keystead.core.format_level import NONCE_RANDOM_BYTES, build_nonce_with_level
+from keystead.core.protocols.module_session.work import UNCONFIRMED_MATERIAL_CODE
+from keystead.services.security_module.requests import new_material
+from tests.simulators.modules import FrontEnd, ModuleDomain
+
+
+def connect_current_front_end(domain, host=0):
+    front_end = FrontEnd(domain, host)
+    front_end.peer = front_end.connect(host, build_nonce_with_level(domain.randomness.token(NONCE_RANDOM_BYTES)))
+    return front_end
+
+
+@pytest.fixture
+def front_end():
+    return connect_current_front_end(ModuleDomain(2).with_key())
+
+
+def try_encrypt(front_end, key, record=None):
+    """Return the module's error code; empty on success."""
+    body = json.dumps({"KeyId": key, "Plaintext": "eA=="}).encode()
+    return front_end.single("Encrypt", body, record or front_end.records[key]).code
+
+
+def create_confirmed_key(front_end):
+    key = front_end.create()
+    front_end.show(front_end.records[key].head)
+    return key
+
+
+def rotate(front_end, key, record):
+    front_end.answer("RotateKeyOnDemand", {"KeyId": key}, record)
+    return front_end.records[key]
+
+
+def test_a_new_key_encrypts_only_after_its_confirmation(front_end):
+    key = front_end.create()
+    audit_files = front_end.domain.hosts[0].log.files
+    audit_bytes = sum(map(len, audit_files.values()))
+    assert try_encrypt(front_end, key) == UNCONFIRMED_MATERIAL_CODE
+    assert sum(map(len, audit_files.values())) == audit_bytes
+    front_end.show(front_end.records[key].head)
+    assert try_encrypt(front_end, key) == ""
+
+
+def test_a_confirmed_rotation_does_not_confirm_another_one_with_the_same_version_number(front_end):
+    """The first was discarded by a failover, and the client repeated it on the new primary."""
+    key = create_confirmed_key(front_end)
+    original = front_end.records[key]
+    discarded, stored = rotate(front_end, key, original), rotate(front_end, key, original)
+    assert try_encrypt(front_end, key, stored) == UNCONFIRMED_MATERIAL_CODE
+    front_end.show(stored.head)
+    assert try_encrypt(front_end, key, discarded) == UNCONFIRMED_MATERIAL_CODE
+    assert try_encrypt(front_end, key, stored) == ""
+
+
+def test_a_module_that_missed_the_confirmation_still_decrypts(front_end):
+    key = create_confirmed_key(front_end)
+    ciphertext = front_end.answer("Encrypt", {"KeyId": key, "Plaintext": "eA=="}, front_end.records[key])
+    other, record = connect_current_front_end(front_end.domain, 1), front_end.records[key]
+    assert try_encrypt(other, key, record) == UNCONFIRMED_MATERIAL_CODE
+    assert other.answer("Decrypt", {"CiphertextBlob": ciphertext["CiphertextBlob"]}, record)["Plaintext"] == "eA=="
+
+
+def test_old_material_needs_no_confirmation(front_end):
+    """Otherwise a module that has restarted could not encrypt while the database has no primary."""
+    key = front_end.create()
+    front_end.domain.clock.time += new_material.UNCOMMITTED_CHANGE_WINDOW_MS
+    assert try_encrypt(connect_current_front_end(front_end.domain), key, front_end.records[key]) == ""
+
+
+def test_a_front_end_of_an_earlier_version_is_not_asked_for_a_confirmation(front_end):
+    key = front_end.create()
+    front_end.peer = front_end.connect(0, build_nonce_with_level(bytes(NONCE_RANDOM_BYTES))[:-1] + bytes([3]))
+    assert try_encrypt(front_end, key) == ""
+
+
+def test_the_oldest_confirmation_is_evicted(front_end, monkeypatch):
+    monkeypatch.setattr(new_material, "MAX_CONFIRMED_KEYS", 2)
+    keys = [create_confirmed_key(front_end) for _ in range(3)]
+    assert [try_encrypt(front_end, key) for key in keys] == [UNCONFIRMED_MATERIAL_CODE, "", ""]
