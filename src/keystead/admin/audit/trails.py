@@ -125,7 +125,10 @@ class StoredTrail:
 
 
 def _list_audit_files(directory: Path | None) -> dict[int, ReadAuditFile]:
-    """Return the audit files in a directory by number; none if the directory does not exist."""
+    """Map the number of each audit file in a directory to a function that reads the file.
+
+    The result is empty if the directory does not exist.
+    """
     if directory is None or not directory.exists():
         return {}
     files = (path for path in directory.iterdir() if path.suffix == _AUDIT_FILE_SUFFIX and path.stem.isdecimal())
@@ -222,9 +225,10 @@ def _has_installation(data: Path) -> bool:
 
 
 def find_local_trails(data: Path) -> dict[str, Path]:
-    """Return the trail directories of all current and former modules and of the authentication service.
+    """Return this host's audit trail directories, as a dict from display name to path.
 
-    The keys are display names. Raises NotFoundError.
+    Covers all current and former security modules, and the authentication service. Raises NotFoundError if ``data``
+    contains no installation.
     """
     if not _has_installation(data):
         raise NotFoundError(
@@ -337,7 +341,8 @@ def verify_trails(
     missing = digests.difference(*[trail.reader.found for trail in trails])
     if missing:
         raise OperatorError(
-            f"no trail has the head {min(missing).hex()}: a trail was truncated, or one of its files is missing",
+            f"the --head digest {min(missing).hex()} is not in any audit trail: "
+            "a trail was truncated, or one of its files is missing",
             "find the missing file in your archives, and verify all files together",
         )
     return terminal.ExitStatus.DONE
@@ -401,7 +406,8 @@ def _parse_head_digest(text: str) -> bytes:
         digest = b""
     if len(digest) != blocks.DIGEST_BYTES:
         raise UsageError(
-            f"{text!r} is not a head digest", "use the 64 hexadecimal digits that keystead audit verify prints as head"
+            f"{text!r} is not a valid digest for --head",
+            "copy the 64 hexadecimal digits of a head from the output of 'keystead audit verify'",
         )
     return digest
 
@@ -420,9 +426,10 @@ def _read_domain_states(source: DomainDocumentLocation) -> list[DomainState]:
 
 
 def _read_trail_checkpoints(data: Path) -> Collection[AuditTrailPosition]:
-    """Return how far each authentication service's audit trail must reach at least.
+    """Return the last recorded position in each authentication service's audit trail.
 
-    The identity store records these positions whenever it changes, so that a truncated trail can be detected.
+    The identity store records these positions whenever it changes. An audit trail that ends before its position has
+    been truncated.
     """
     if not (data / service_names.AUTHENTICATION).is_dir():
         return ()

@@ -26,11 +26,11 @@ class _BoundedReader(io.BufferedReader):
     def read(self, size: int | None = -1) -> bytes:
         """Read up to ``size`` bytes; raises ValueError if that exceeds the limit or the read fails."""
         if size is None or not 0 <= size <= _MAX_MANIFEST_BYTES:
-            raise ValueError("a header is too long")
+            raise ValueError("a tar header in the archive is too long")
         try:
             return super().read(size)
         except OSError as error:
-            raise ValueError(f"it cannot be read: {error.strerror}") from None
+            raise ValueError(f"the archive cannot be read: {error.strerror}") from None
 
 
 class ManifestEntry(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -113,19 +113,19 @@ def _extract_and_verify(tar: tarfile.TarFile, directory: Path) -> Manifest:
             raise ValueError(f"{entry.path} is a sparse file, which could expand beyond its size in the archive")
         path = PurePosixPath(entry.path)
         if path.is_absolute() or ".." in path.parts:
-            raise ValueError("it contains a path that points outside the target directory")
+            raise ValueError("the archive contains a path that points outside the target directory")
         content = tar.extractfile(member)
         if content is None or _copy_and_hash(content, directory / path) != entry.sha256:
-            raise ValueError(f"{entry.path} was changed")
+            raise ValueError(f"{entry.path} does not match its checksum in the manifest")
     if next(members, None) is not None:
-        raise ValueError("it contains files that its manifest does not list")
+        raise ValueError("the archive contains files that its manifest does not list")
     return manifest
 
 
 def _read_manifest(tar: tarfile.TarFile, members: Iterator[tarfile.TarInfo]) -> Manifest:
     first = next(members, None)
     if first is None or first.name != MANIFEST_FILE or first.size > _MAX_MANIFEST_BYTES:
-        raise ValueError("it does not begin with a manifest")
+        raise ValueError("the archive does not begin with a manifest")
     content = tar.extractfile(first)
     manifest = msgspec.json.decode(b"" if content is None else content.read(), type=Manifest)
     if manifest.format != BACKUP_FORMAT_VERSION:

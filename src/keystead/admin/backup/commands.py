@@ -106,8 +106,8 @@ def preview_restore(
 ) -> BackupSummary:
     """Verify a backup, and find what a restore would lose; raises OperatorError.
 
-    ``against`` is the data directory that the backup would replace, or a copy of it. ``source`` names a continuous
-    backup whose later changes are applied too.
+    The backup is compared with the directory ``against``: the data directory that it would replace, or a copy of that
+    directory. If ``source`` specifies a continuous backup, the changes made since the full backup are applied first.
     """
     work_directory = next(parent for parent in data.absolute().parents if parent.is_dir())
     with _unpack_and_verify(archive, work_directory) as (copy, summary):
@@ -202,7 +202,8 @@ def find_data_lost_by_restore(manifest: Manifest, against: Path) -> list[str]:
     alive = {entry.id.hex() for entry in state.domain_keys}
     if dropped := [key for key in manifest.domain_keys if key not in alive]:
         raise ForbiddenError(
-            f"the backup needs domain keys that have been dropped since: {', '.join(key[:16] for key in dropped)}",
+            "the backup needs domain keys that were destroyed after it was taken: "
+            f"{', '.join(key[:16] for key in dropped)}",
             "use a newer backup: data that is encrypted under these keys must stay unreadable",
         )
     versions = range(manifest.version + 1, state.version + 1)
@@ -216,7 +217,11 @@ def find_data_lost_by_restore(manifest: Manifest, against: Path) -> list[str]:
 
 
 def _verify_unpacked_backup(manifest: Manifest, directory: Path) -> BackupSummary:
-    """Verify the domain of an unpacked backup, and the domain keys that its records need; raises OperatorError."""
+    """Check an unpacked backup against its manifest; raises OperatorError.
+
+    Verifies the signed history of the cryptographic domain, and that the manifest lists every domain key under which
+    the backup's key records are encrypted.
+    """
     state = verify_domain(directory, manifest.domain)
     keys = find_needed_domain_keys(directory, state)
     if state.version != manifest.version or not set(keys) <= set(manifest.domain_keys):
@@ -225,7 +230,10 @@ def _verify_unpacked_backup(manifest: Manifest, directory: Path) -> BackupSummar
 
 
 def _find_lost_keys(copy: Path, against: Path) -> list[str]:
-    """Return the keys and key material that only the replaced directory has; raises OperatorError."""
+    """Return the keys and key material that are in the data directory ``against`` but not in the backup.
+
+    Raises OperatorError.
+    """
     backup = f"{(copy / SQLITE_FILE).as_uri()}?mode=ro"
     try:
         with TemporaryDirectory() as work_directory:
@@ -249,7 +257,10 @@ def _find_lost_keys(copy: Path, against: Path) -> list[str]:
 def take_backup(data: Path, to: Path, *, keep: int | None = None, root_slots: bool, as_json: bool) -> int:
     """Create and verify a backup at the file or directory ``to``. In a directory, retain the ``keep`` newest."""
     if keep is not None and not to.is_dir():
-        raise UsageError(f"{to} is not a directory", "omit --keep, or specify a backup directory with --to")
+        raise UsageError(
+            f"--keep needs a backup directory, but {to} is not a directory",
+            "specify a directory with --to, or omit --keep",
+        )
     target = (
         to / f"{datetime.fromtimestamp(HostClock().now() / 1000, UTC):{_BACKUP_NAME_FORMAT}}" if to.is_dir() else to
     )

@@ -53,9 +53,10 @@ def write_state_file(data: Path, name: str, content: object) -> None:
 
 
 def read_replay_starting_point(data: Path) -> RestoreStartingPoint | None:
-    """Return how far the continuous backup has got; None if it is off.
+    """Return the current position of the continuous backup, or None if continuous backup is off.
 
-    A full backup that is taken after this call stores the result. A restore replays the continuous backup from there.
+    Call this before taking a full backup, and store the position in that backup. A restore replays the continuous
+    backup from this position.
     """
     settings = read_state_file(data, state_files.SETTINGS_FILE, BackupSettings)
     if settings is None:
@@ -97,7 +98,7 @@ def trim_journal(repository: Path) -> None:
 def build_full_backup_record(
     copy: Path, start: RestoreStartingPoint, taken: int, state: DomainState
 ) -> FullBackupRecord:
-    """Return the journal position and the keys that a full backup depends on.
+    """Describe a full backup: its position in the change journal, and the IDs of the keys needed to restore it.
 
     Raises RepositoryUnavailable or FormatError.
     """

@@ -14,6 +14,7 @@ from keystead.persistence.sealed_file import format_sealed_file_name
 from keystead.services.coordinator.continuous_backup.host_files import SERVICE_BY_ENCRYPTED_STORE
 
 ENCRYPTED_STORE_COPIES_DIRECTORY: Final = production.RUNTIME_DIRECTORY / "register-copies"
+"""Where systemd puts copies of the encrypted identity store and key store registry for the coordinator."""
 _COORDINATOR_UNIT: Final = "keystead-coordinator.service"
 _DROP_IN_FILE: Final = systemd_units.UNIT_DIRECTORY / f"{_COORDINATOR_UNIT}.d" / "continuous-backup.conf"
 _SANDBOX_HIDDEN_DIRECTORIES: Final = ("/home", "/root", "/run/user", "/tmp", "/var/tmp", "/dev")  # noqa: S108 - only compared
@@ -81,10 +82,11 @@ def require_visible_to_coordinator(directory: Path) -> None:
 
 
 def install_units(directory: Path | None, *, has_copies: bool) -> None:
-    """Allow the coordinator's sandbox to write to ``directory``, or to use the network if that is None.
+    """Give the coordinator's systemd sandbox access to the backup destination; raises OperatorError.
 
-    With ``has_copies``, also start the units that copy the encrypted identity store and key store registry for the
-    coordinator. Raises OperatorError.
+    The coordinator may write to ``directory``. If ``directory`` is None, the coordinator gets network access instead.
+    If ``has_copies`` is true, this also starts systemd units that copy the encrypted identity store and key store
+    registry to where the coordinator can read them.
     """
     # The dash lets the coordinator start while the directory is missing.
     access = _NETWORK_ACCESS_DIRECTIVES if directory is None else f"ReadWritePaths={_quote_for_unit(f'-{directory}')}\n"

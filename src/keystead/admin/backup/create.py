@@ -107,7 +107,7 @@ def create_backup(data: Path, target: Path, *, root_slots: bool) -> tuple[Manife
     except OSError as error:
         raise OperatorError(
             f"cannot write {target}: {error.strerror}",
-            f"free some space in {work_parent}, where it is assembled, or choose another file with --to",
+            f"free some space in {work_parent} for the backup's temporary files, or choose another file with --to",
         ) from None
     if installation.repository is None:
         _record_backup_in_sqlite(data / SQLITE_FILE, manifest)
@@ -132,7 +132,7 @@ def _require_local_modules(data: Path) -> None:
     if not any((data / name).is_dir() for name in names):
         raise ForbiddenError(
             f"cannot back up the root secrets: the files of {', '.join(names)} are not in {data}",
-            "omit --with-root-slots, and keep a recovery member: docs/how-to/disaster-recovery.md",
+            "omit --with-root-slots, and set up offline recovery instead; see docs/how-to/disaster-recovery.md",
         )
 
 
@@ -205,7 +205,9 @@ def find_needed_domain_keys(directory: Path, state: DomainState) -> list[str]:
                 )
             )
     except (sqlite3.Error, RepositoryUnavailable) as error:
-        raise OperatorError(f"cannot read the copy of the database: {error}", "use an older backup") from None
+        raise OperatorError(
+            f"cannot read the database in the backup: {error}", "take a new backup, or use an older backup to restore"
+        ) from None
     known = {entry.id for entry in state.domain_keys} | _read_pending_domain_keys(directory)
     if dropped := sorted(heads - known):
         raise ForbiddenError(
@@ -264,7 +266,7 @@ def _save_last_full_backup_record(data: Path, record: state_files.FullBackupReco
     except OSError as error:
         raise OperatorError(
             f"the backup is complete, but cannot be recorded in {data / service_names.COORDINATOR}: {error.strerror}",
-            "check that disk, and take another one",
+            "check that the directory is writable and has free space, then take another backup",
         ) from None
 
 
@@ -277,8 +279,8 @@ def _build_backup_not_recorded_error(error: Exception) -> OperatorError:
 def _copy_snapshot(data: Path, domain: str, copy: Path, *, root_slots: bool) -> int:
     """Copy a consistent snapshot of the data to a new directory; return the time when the copy began.
 
-    If the domain changes meanwhile, everything is copied again. Otherwise the copy could contain key records that are
-    encrypted under a domain key which its older domain documents do not list as usable.
+    If the domain changes during the copy, the copy starts over. Without that retry, the snapshot could combine new key
+    records with an old version of the domain, in which their domain key is not usable.
     """
     _wait_for_domain_documents(data, domain)
     for _ in range(_MAX_COPY_ATTEMPTS):
@@ -314,8 +316,8 @@ def _wait_for_domain_documents(data: Path, domain: str) -> None:
             return
         time.sleep(1)
     raise OperatorError(
-        f"the documents in {data / DOMAIN_DIRECTORY} are older than version {newest} of the domain",
-        "check that this host's link service and the coordinator are running",
+        f"{data / DOMAIN_DIRECTORY} is out of date: it does not contain domain version {newest} yet",
+        "check that the coordinator is running, and that this host's 'link' service connects it to the other hosts",
     )
 
 

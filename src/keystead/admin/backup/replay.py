@@ -93,7 +93,10 @@ class _ChainSegments(NamedTuple):
 
 
 def replay_changes(directory: Path, manifest: Manifest, source: ReplayOptions) -> ReplayReport:
-    """Apply the changes after a backup to the directory that it was unpacked in; raises OperatorError."""
+    """Update the unpacked full backup in ``directory`` with the changes made since it was taken.
+
+    Raises OperatorError.
+    """
     start = read_state_file(directory, state_files.RESTORE_START_FILE, RestoreStartingPoint)
     if start is None:
         raise ForbiddenError(
@@ -125,8 +128,8 @@ def _list_segments_after_backup(store: SegmentStore, start: RestoreStartingPoint
         if numbers or store.list_numbers(0):
             return numbers
     raise NotFoundError(
-        f"{target} has no segments in the directory {derive_stream_id(start.stream_key)}",
-        "specify the target of the host that this backup is from",
+        f"{target} has no continuous backup files in the directory {derive_stream_id(start.stream_key)}",
+        "set --changes-from to the location to which the backed-up host uploaded its changes",
     )
 
 
@@ -289,7 +292,10 @@ class _SegmentReplayer:
         return True
 
     async def _apply_pending_entries(self) -> None:
-        """Apply pending entries, stopping at the first that uses a domain key not yet in the domain documents."""
+        """Apply the queued journal entries in order.
+
+        Stops at an entry that is encrypted under a domain key which the replay has not encountered yet.
+        """
         if not self._pending_entries:
             return
         known_keys, checkpoint = self._files.list_domain_keys(), self._checkpoint

@@ -67,7 +67,10 @@ class FileReplayer:
         """The new content of each sealed store that was replaced, by name."""
 
     def list_domain_keys(self) -> set[bytes]:
-        """Return the IDs of all domain keys in the documents, including destroyed ones and one that is being added."""
+        """Return the IDs of all domain keys known so far.
+
+        This includes destroyed keys, and any key that a pending domain change adds.
+        """
         known = {key.id for key in self.state.domain_keys} | {key.id for key in self.state.dropped}
         return known | _list_added_domain_keys(self._documents.disk.read(INSTALLING_TOKEN_FILE), self.state)
 

@@ -116,7 +116,7 @@ def _require_configured_endpoint(profile: "AwsProfile", options: ConnectionOptio
     """Return the endpoint URL and region to use with an AWS profile; raises OperatorError if one is missing."""
     if profile.endpoint is None:
         raise errors.NotFoundError(
-            "there are AWS credentials but no endpoint_url of Keystead, so requests would go to AWS", advice
+            "there are AWS credentials but no endpoint_url for Keystead, so requests would go to AWS", advice
         )
     if options.data is not None and endpoint.read_endpoint(options.data).url != profile.endpoint:
         raise errors.UsageError(
@@ -137,14 +137,14 @@ def choose_data_directory(options: ConnectionOptions) -> Path:
 def _read_local_root_credentials(
     profile: "AwsProfile", options: ConnectionOptions, advice: str
 ) -> tuple[endpoint.Endpoint, endpoint.RootCredentials]:
-    """Return the endpoint and the root user's access key of the caller's ``keystead up`` directory."""
+    """Read the endpoint and the root user's access key from the data directory of ``keystead up``."""
     data = choose_data_directory(options)
     if profile.is_named:
         raise errors.NotFoundError("the chosen profile has no AWS credentials", advice)
     if not endpoint.is_managed_by_up_command(data):
         raise errors.NotFoundError(
-            f"there are no AWS credentials, and keystead up has not run in {data}",
-            "choose a configured --profile, name the directory with --data, or start Keystead with make up",
+            f"there are no AWS credentials, and 'keystead up' has not run in {data}",
+            "choose a configured --profile, specify the data directory with --data, or run 'make up'",
         )
     # Another user could plant a directory that points to their own endpoint, and would then know the data keys.
     require_own_directory(data)
@@ -152,6 +152,9 @@ def _read_local_root_credentials(
     if profile.endpoint not in {None, local.url}:
         raise errors.NotFoundError(f"there are no AWS credentials for the endpoint {profile.endpoint}", advice)
     if root is None:
-        raise errors.NotFoundError(f"{data} does not store an access key", endpoint.suggest_new_access_key(data))
+        raise errors.NotFoundError(
+            f"the data directory {data} does not store an access key for the root user",
+            endpoint.suggest_new_access_key(data),
+        )
     print_message(f"no AWS credentials are configured; acting as the root user of {data}")
     return local, root

@@ -118,7 +118,7 @@ class _CountingSource:
         self.bytes_read = 0
 
     def read(self, size: int, /) -> bytes:
-        """Return up to ``size`` bytes; raises NotFoundError."""
+        """Return up to ``size`` bytes. Any read error is raised as NotFoundError, like a failure to open the input."""
         try:
             # A file object would return None for an empty non-blocking pipe, which the library takes for the end.
             chunk = os.read(self.descriptor, size)

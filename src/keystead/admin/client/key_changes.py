@@ -47,7 +47,7 @@ def read_policy_file(path: Path) -> str:
     try:
         return decode_text(_read_file(path))
     except errors.FormatError as error:
-        raise errors.ForbiddenError(f"{path}, {error}", "save the file as UTF-8") from None
+        raise errors.ForbiddenError(f"cannot read {path} as text: {error}", "save the file as UTF-8") from None
 
 
 def create_key(options: ConnectionOptions, key: CreateKeyOptions, *, as_json: bool) -> int:
@@ -100,7 +100,7 @@ def _is_known_alias(client: "KmsClient", alias: str) -> bool:
 def _discard_unnamed_key(client: "KmsClient", arn: str, cause: errors.ServiceError) -> None:
     """Schedule the deletion of a new key after CreateAlias has failed for it.
 
-    The key is kept if the error leaves open whether the alias was created.
+    The key is kept if the alias may have been created despite the error.
     """
     if cause.code not in {"AlreadyExistsException", "AccessDeniedException", "LimitExceededException"}:
         print_message(f"{arn} was created, but may have no name")
@@ -199,7 +199,11 @@ def suspend_to_file(options: ConnectionOptions, key: str, file: Path, *, confirm
 
 
 def reinstate_key(options: ConnectionOptions, key: str, file: Path, *, is_private_key: bool, as_json: bool) -> int:
-    """Make a suspended key usable again, with the owner's private key (never sent) or the exported key file."""
+    """Make a suspended key usable again.
+
+    ``file`` is either the owner's private key, which never leaves this computer, or the file to which the key was
+    exported when it was suspended.
+    """
     content = _read_file(file)
     with connect(options) as client:
         key_id = resolve_key(client, key)
@@ -218,13 +222,14 @@ def _decrypt_reinstatement_secret(client: "KmsClient", key_id: str, file: Path, 
     lock = client.request("Keystead.DescribeSuspension", KeyId=key_id).get("Lock")
     if lock is None:
         raise errors.ForbiddenError(
-            f"{key_id} is not suspended with a public key", "if it was suspended to a file, use --sealed-key"
+            f"{key_id} has not been suspended with --public-key", "if it was suspended to a file, use --sealed-key"
         )
     try:
         return owner_keys.decrypt_suspension_key(private_key, b64decode(lock), lambda: _ask_passphrase(file))
     except errors.Refusal as error:
         raise errors.ForbiddenError(
-            f"cannot use {file}: {error}", "name the private key whose public key suspended the key"
+            f"cannot use {file}: {error}",
+            "specify the private key that matches the --public-key of 'keystead key suspend'",
         ) from None
 
 

@@ -14,7 +14,7 @@ _VALID_KEY_NAME_PATTERN: Final = re.compile(r"(?!aws/)[A-Za-z0-9/_-]{1,250}")
 
 
 def expand_key_name(key: str) -> str:
-    """Return the alias for a name. A key ID, an alias or an ARN stays as it is."""
+    """Turn a short key name such as ``payroll`` into ``alias/payroll``; leave key IDs, aliases and ARNs unchanged."""
     return key if _KEY_ID_PATTERN.fullmatch(key) or key.startswith((ALIAS_PREFIX, "arn:")) else f"{ALIAS_PREFIX}{key}"
 
 

@@ -146,9 +146,9 @@ def decrypt_stream(source: ByteReader, keys: DataKeyProvider) -> Iterator[bytes]
     except (KeysteadError, MemoryError):
         raise
     except exceptions.ActionNotAllowedError:
-        raise FormatError("it has the format of AWS Encryption SDK 1, which lacks key commitment") from None
+        raise FormatError("the input has the format of AWS Encryption SDK 1, which lacks key commitment") from None
     except exceptions.CustomMaximumValueExceeded:
-        raise FormatError(f"it is damaged, or has frames of more than {_MAX_FRAME_BYTES} bytes") from None
+        raise FormatError(f"the input is damaged, or has frames of more than {_MAX_FRAME_BYTES} bytes") from None
     except Exception:  # noqa: BLE001 - the library passes on errors of many types from its parsers and ciphers
         raise FormatError(
             "it is damaged or truncated"

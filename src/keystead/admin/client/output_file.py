@@ -22,10 +22,10 @@ def require_unused_path(path: Path, advice: str) -> None:
 
 @contextmanager
 def create_output_file(path: Path, *, overwrite: bool, advice: str) -> Iterator[BinaryIO]:
-    """Yield a temporary file that only this user can read, and move it to its path if the ``with`` block succeeds.
+    """Yield a temporary file that only this user can read, and move it to ``path`` if the ``with`` block succeeds.
 
-    If the block fails, nothing remains and an existing file is unchanged. Raises OperatorError. ``advice`` is the next
-    step in that error if the file exists and ``overwrite`` is not set.
+    If the block fails, nothing remains and an existing file is unchanged. Raises OperatorError. If ``path`` exists and
+    ``overwrite`` is false, the error shows ``advice`` to the user as its hint.
     """
     if not overwrite:
         require_unused_path(path, advice)

@@ -52,7 +52,10 @@ class AwsProfile:
         client = self._session.create_client("kms", _PLACEHOLDER_REGION)
         version: str = client.meta.config.signature_version
         if version not in {"v4", "v4a"} & AUTH_TYPE_MAPS.keys():
-            raise NotFoundError("cannot sign with the profile's signature_version", "use v4, or install awscrt for v4a")
+            raise NotFoundError(
+                "cannot sign with the profile's signature_version",
+                "set signature_version to v4 in the AWS profile; to use v4a, install the awscrt package",
+            )
         return version
 
     def _find_endpoint(self, service: str) -> str | None:

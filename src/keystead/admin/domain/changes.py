@@ -61,8 +61,8 @@ def require_no_hsm_key_loss(state: DomainState, leaving: Collection[bytes], *, l
     """
     if may_lose_hsm_keys(state, leaving) and not loses_keys:
         raise ForbiddenError(
-            "customer keys and all data under them may be lost: no other hardware security module has them",
-            "if the module still works, keep it and rotate the domain key first; otherwise add --lose-keys",
+            "customer keys and all data under them may be lost: no remaining HSM has a copy of these keys",
+            "if the security module still works, rotate the domain key before you remove it; otherwise add --lose-keys",
         )
 
 
@@ -72,7 +72,7 @@ def build_operator_change(name: str, public_key: Path, permissions: Sequence[str
         granted = frozenset(Permission[name.upper()] for name in permissions)
         return change_request.AddOperator(Operator.from_public_key(name, _read_public_key(public_key), granted))
     except KeyError as error:
-        raise FormatError(f"there is no permission {str(error.args[0]).lower()!r}") from None
+        raise FormatError(f"{str(error.args[0]).lower()!r} is not the name of a permission") from None
 
 
 def _read_public_key(file: Path) -> OperatorPublicKey:
@@ -84,14 +84,16 @@ def _read_public_key(file: Path) -> OperatorPublicKey:
         raise NotFoundError(f"cannot read {file}: {error.strerror}", _PUBLIC_KEY_ADVICE) from None
     except FormatError as error:
         location = find_lookalike(text)
-        raise NotFoundError(f"{file}{location and ', '}{location}: {error}", _PUBLIC_KEY_ADVICE) from None
+        raise NotFoundError(
+            f"invalid public key in {file}{location and ', '}{location}: {error}", _PUBLIC_KEY_ADVICE
+        ) from None
 
 
 def build_rules_change(state: DomainState, constitutional: str, routine: Sequence[str]) -> change_request.ChangeRules:
     """Return the change that replaces all quorum rules.
 
-    ``constitutional`` is the default rule. Each entry of ``routine`` is the rule for one kind of change, as
-    ``KIND=RULE``.
+    The argument ``constitutional`` holds the default rule. The argument ``routine`` holds exceptions to the default,
+    each for one kind of change and written as ``KIND=RULE``.
     """
     kinds = {change_preview.format_request_kind(kind): kind for kind in quorum.KEY_ROTATION_REQUEST_KINDS}
     rules = []
@@ -132,8 +134,8 @@ def _parse_attributes(texts: Sequence[str]) -> Attributes:
         return msgspec.convert(sorted(set(texts)), Attributes)
     except msgspec.ValidationError:
         raise FormatError(
-            "write attributes as name=value, such as place=frankfurt: at most 32, of up to 128 letters, digits and "
-            "any of . _ - : / +"
+            "write attributes as name=value, such as place=frankfurt. There can be at most 32 attributes, "
+            "and each can have up to 128 letters, digits and the characters . _ - : / +"
         ) from None
 
 
@@ -144,8 +146,11 @@ def _find_module_or_operator_id(state: DomainState, name: str) -> bytes:
     if len(named) == 1:
         return named[0]
     if _FULL_ID_PATTERN.fullmatch(name) is None:
-        what = "several modules and operators have" if named else "no module or operator has"
-        raise FormatError(f"{what} the name {name!r}; specify the full ID, which need not be in the domain yet")
+        count = "more than one" if named else "no"
+        raise FormatError(
+            f"{count} module or operator has the name {name!r}; "
+            "specify the full ID, which also works for one that has not joined the domain yet"
+        )
     return bytes.fromhex(name)
 
 
@@ -154,9 +159,11 @@ def build_domain_key_drop(
 ) -> change_request.DropDomainKey:
     """Return the change that permanently destroys (drops) a domain key.
 
-    Every active member must supply a new key pair for receiving domain keys, so that its old one can be destroyed too.
-    Members named in ``park`` are removed from the domain instead. Raises ForbiddenError if customer keys may be lost
-    with their HSMs, unless ``loses_keys`` accepts that.
+    Every active security module must also replace the key pair with which it receives domain keys, so that the old pair
+    can be destroyed. The modules listed in ``park`` are removed from the domain instead.
+
+    Raises ForbiddenError if some customer keys may exist only in the HSMs of the removed modules, unless ``loses_keys``
+    is true.
     """
     parked = frozenset(find_module_id(state, name) for name in park)
     if parked:
@@ -166,7 +173,8 @@ def build_domain_key_drop(
     for member in state.members:
         if member.role is MemberRole.ACTIVE and member.id not in parked and member.id not in offers:
             raise FormatError(
-                f"{member.name} does not respond: start it, or remove it from the domain with --park {member.name}"
+                f"{member.name} does not respond: start it, or add '--park {member.name}', "
+                "which removes the module from the domain as part of this change"
             )
     included = tuple(offers[member.id] for member in state.members if member.id in offers and member.id not in parked)
     return change_request.DropDomainKey(dropping, included, tuple(sorted(parked)))
@@ -175,16 +183,18 @@ def build_domain_key_drop(
 def build_abandon_token_change(
     state: DomainState, peers: LocalServicesClient, token: str | None, lost: Sequence[str]
 ) -> change_request.AbandonToken:
-    """Return the change that cancels a domain change which was approved, but is not yet installed.
+    """Return a domain change that cancels a pending domain token: one that is approved but not yet installed.
 
-    ``token`` is the hexadecimal hash of its domain token; by default, that of the token being installed. If a module in
-    ``lost`` would only have been added by that token, the domain does not list it, so its ID is queried from the
+    ``token`` is the token's hash in hexadecimal. The default is the token that is being installed. ``lost`` may include
+    a module that the pending token adds. The domain does not list such a module yet, so its ID is queried from the
     coordinator.
     """
     try:
         successor = peers.fetch_pending_token_hash() if token is None else bytes.fromhex(token)
     except ValueError:
-        raise FormatError(f"{token!r} is not a hexadecimal hash of a domain token") from None
+        raise FormatError(
+            f"--token must be a hash in hexadecimal, not {token!r}; omit it to cancel the pending change"
+        ) from None
     ids = {_find_lost_module(state, peers, name) for name in lost}
     return change_request.AbandonToken(successor, tuple(sorted(ids)))
 
@@ -202,7 +212,7 @@ def _find_lost_module(state: DomainState, peers: LocalServicesClient, name: str)
 
 
 def build_discard_damaged_change(peers: LocalServicesClient, keys: Sequence[str]) -> change_request.DiscardDamagedKeys:
-    """Return the change that discards whatever can no longer be decrypted in these customer keys' records.
+    """Return a domain change that deletes the undecryptable parts of the given customer keys.
 
     Raises NotFoundError if one of the keys is not damaged.
     """

@@ -30,8 +30,8 @@ def read_domain(source: DomainDocumentLocation) -> DomainDirectory:
         return _verify_documents(data / DOMAIN_DIRECTORY, _read_pinned_domain_id(data))
     if source.domain is None:
         raise UsageError(
-            "copied documents can be verified only with the domain's id",
-            "pass it with --domain; keystead domain show prints it on the domain's own host",
+            "--domain-directory can be verified only with the domain's id",
+            "specify the id with --domain; to look it up, run 'keystead domain show' on a Keystead host",
         )
     return _verify_documents(source.directory, _parse_domain_id(source.domain))
 
@@ -48,7 +48,8 @@ def _read_pinned_domain_id(data: Path) -> DomainId:
     if installation is None:
         raise NotFoundError(
             f"there is no Keystead installation in {data}",
-            "specify the data directory with --data, or copied documents with --domain-directory and --domain",
+            "specify the data directory with --data; if you only have a copy of its domain directory, "
+            "use --domain-directory and --domain",
         )
     return _parse_domain_id(installation.domain)
 
@@ -66,7 +67,8 @@ def _parse_domain_id(digits: str) -> DomainId:
 def _verify_documents(directory: Path, pin: DomainId) -> DomainDirectory:
     if not (directory / GENESIS_FILE).is_file():
         raise NotFoundError(
-            f"there is no genesis document in {directory}", "copy the domain directory of the installation there"
+            f"{directory} is not a domain directory: the file {GENESIS_FILE} is missing",
+            f"copy the domain directory from a Keystead host to {directory}",
         )
     disk = HostDisk(directory, public=True)
     try:

@@ -35,7 +35,10 @@ def read_request(path: Path) -> tuple[bytes, ChangeRequest]:
 
 
 def read_approved_request(path: Path) -> ApprovedRequest:
-    """Return an approved request; raises OperatorError."""
+    """Read a file that contains a domain change request together with its operators' signatures.
+
+    Raises OperatorError if the file is unreadable or has another format.
+    """
     return _decode_document(
         path, read_document(path), change_request.APPROVED_REQUEST_CODEC, "an approved change request"
     )
@@ -64,7 +67,7 @@ def write_output(path: Path, content: bytes) -> None:
 def write_new_file(
     path: Path, content: bytes, mode: int = _PUBLIC_FILE_MODE, advice: str = "choose another file"
 ) -> None:
-    """Write a new file; raises OperatorError with the advice if it exists or cannot be written."""
+    """Create a file; raises OperatorError if it exists or cannot be written. ``advice`` is the error's hint."""
     try:
         safe_paths.write_new_file(path, content, mode)
     except FileExistsError:
@@ -109,7 +112,9 @@ def read_service_file(path: Path) -> bytes:
     try:
         return safe_paths.read_regular_file(path)
     except OSError as error:
-        raise NotFoundError(f"cannot read {path}: {error.strerror}", "check that this host runs the service") from None
+        raise NotFoundError(
+            f"cannot read {path}: {error.strerror}", "check that the service that owns this file is set up on this host"
+        ) from None
 
 
 def _decode_document(path: Path, encoded: bytes, codec: DocumentCodec[T], description: str) -> T:

@@ -44,9 +44,10 @@ def build_host_removal(
     lost: bool,
     loses_keys: bool = False,
 ) -> RemoveHost:
-    """Return the change that removes these hosts, and the modules and services in ``also``, which belong to no host.
+    """Return the domain change that removes the hosts in ``names``.
 
-    Raises FormatError for an unknown name, and ForbiddenError if customer keys would be lost with the modules.
+    ``also`` lists further modules and services to remove, which are not assigned to any host. Raises FormatError for an
+    unknown name, and ForbiddenError if customer keys would be lost with the modules.
     """
     known = hosts.assign_to_hosts(state, history)
     for name in names:
@@ -84,8 +85,8 @@ def check_removal_request_size(state: DomainState, removal: RemoveHost, level: i
         return
     one_by_one = "remove the hosts one at a time"
     raise ForbiddenError(
-        f"this request removes {len(removal.operators)} services; until the upgrade is finished, the limit is "
-        f"{MAX_OPERATORS_PER_HOST}",
+        f"this request removes {len(removal.operators)} services, but until you run 'keystead upgrade finish' "
+        f"one request can remove at most {MAX_OPERATORS_PER_HOST}",
         f"first: {_format_recovery_command(state, removal.members, data)}; then {one_by_one}"
         if removal.lost
         else one_by_one,
@@ -93,16 +94,17 @@ def check_removal_request_size(state: DomainState, removal: RemoveHost, level: i
 
 
 def declares_members_lost(change: DomainChange) -> TypeGuard[RemoveHost | RemoveMember]:
-    """Return whether a change removes members and declares them destroyed."""
+    """Return whether a domain change removes security modules and declares them permanently lost (``--lost``)."""
     return isinstance(change, RemoveHost | RemoveMember) and change.lost
 
 
 def require_remaining_members_reachable(
     domain: DomainDirectory, change: RemoveHost | RemoveMember, data: Path, timeout_seconds: float
 ) -> None:
-    """Raise UnreachableError if any member that remains after the removal is unreachable until the timeout.
+    """Wait until all security modules that will remain after the removal are reachable.
 
-    Does nothing if the coordinator does not respond, because then nothing can be installed either.
+    Raises UnreachableError on timeout. The check is skipped if the coordinator does not respond, because no domain
+    change can be installed without the coordinator anyway.
     """
     leaving = change.members if isinstance(change, RemoveHost) else (change.member,)
     missing = asyncio.run(_wait_for_members(domain.state.active_member_ids.difference(leaving), data, timeout_seconds))
@@ -116,8 +118,8 @@ def require_remaining_members_reachable(
         instead = _format_recovery_command(domain.state, {*leaving, *missing}, data)
     names = ", ".join(sorted(member.name for member in domain.state.members if member.id in missing))
     raise UnreachableError(
-        f"this change cannot be installed while {names} cannot be reached",
-        f"start the missing modules; if they are permanently lost too, request this instead: {instead}",
+        f"this change cannot be installed, because these modules are unreachable: {names}",
+        f"start the missing modules; if they are gone for good, remove them as well by running: {instead}",
     )
 
 

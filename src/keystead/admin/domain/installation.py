@@ -18,9 +18,10 @@ from keystead.transport.unix import UnixNetwork
 def install_request_file(
     data: Path, request: Path, signatures: Sequence[Path], key: Path | None, module: str | None, *, as_json: bool
 ) -> int:
-    """Install the request in a file. If no signature files are given, the file must be an approved request.
+    """Read a domain change request from a file, and apply the change to the domain.
 
-    ``module`` is the address of the module that creates the token.
+    If no signature files are given, the file must be an approved request, which includes the signatures. ``module`` is
+    the address of the module that creates the new domain token.
     """
     if signatures:
         unique_signatures = change_request.deduplicate_signatures(files.read_signatures(signatures))
@@ -34,8 +35,8 @@ def install_request_file(
     except Refusal as refusal:
         raise ForbiddenError(
             f"the request cannot be installed: {refusal}",
-            "see who has signed with keystead operator gather, and whether the domain has changed with keystead domain "
-            "history",
+            "run 'keystead operator gather' to see who has signed, and 'keystead domain history' to see whether "
+            "the domain has changed",
         ) from None
     return install_approved_request(data, approved, submitter, module, as_json=as_json)
 
@@ -91,7 +92,10 @@ async def _install_token(approved: bytes, key: OperatorKey, modules: Sequence[st
 
 
 async def _create_token(approved: bytes, modules: Sequence[str]) -> bytes:
-    """Return the token from the first module that can create it; raises Refusal, or PeerUnavailable."""
+    """Have a module create the domain token for an approved change, trying each module in turn.
+
+    Raises Refusal or PeerUnavailable.
+    """
     failure: PeerUnavailable | Refusal = PeerUnavailable("no module address is known")
     for module in modules:
         try:

@@ -67,8 +67,8 @@ def add_module(
         supervised.prepare_device(name, data_directory.RegionDirectory("", Path()))
     elif root_slot not in (None, detect_root_secret_storage(Path(name))):
         raise errors.ForbiddenError(
-            f"{name} was already started with a different storage for its root secret",
-            f"omit that option, or remove the module first: {format_command('module', 'remove', name, data=data)}",
+            f"{name} was already started with a different --root-slot setting",
+            f"omit --root-slot, or remove the module first: {format_command('module', 'remove', name, data=data)}",
         )
     actual_fingerprint = asyncio.run(_wait_for_fingerprint(name))
     print_message(f"{name} is running; its fingerprint is {actual_fingerprint}")
@@ -131,7 +131,10 @@ def _configure_root_secret_storage(
 
 
 def _choose_module_name(state: DomainState) -> str:
-    """Return the name of a module that was started but is not a member yet, or else an unused name."""
+    """Choose a name for the module that is being added.
+
+    If a module was started but has not joined the domain yet, its name is reused. Otherwise the name is a new one.
+    """
     waiting = [name for name in read_module_list(Path()) if not _is_member(state, name)]
     return waiting[0] if waiting else choose_new_module_name(Path())
 
@@ -149,7 +152,7 @@ async def _wait_for_fingerprint(name: str) -> str:
             return await asyncio.to_thread(fetch_fingerprint, format_socket_address(name))
         except errors.OperatorError:
             if (problem := _read_device_error(name)) is not None:
-                raise errors.OperatorError(f"{name} is waiting for its device: {problem}", _RETRY_ADVICE) from None
+                raise errors.OperatorError(f"{name} is waiting for its HSM: {problem}", _RETRY_ADVICE) from None
             if loop.time() > deadline:
                 raise errors.UnreachableError(
                     f"{name} does not respond",
@@ -181,7 +184,9 @@ def _confirm_fingerprint(name: str, actual: str, expected: str | None) -> None:
     if expected is None:
         raise errors.OperatorError("the fingerprint was not confirmed", f"{advice} with --fingerprint {actual}")
     if "".join(expected.split()) != "".join(actual.split()):
-        raise errors.ForbiddenError("the fingerprint does not match the module's", f"{advice}, or remove the module")
+        raise errors.ForbiddenError(
+            f"the expected fingerprint does not match the one that {name} reports", f"{advice}, or remove the module"
+        )
 
 
 def show_fingerprint(address: str, *, as_json: bool) -> int:
@@ -214,5 +219,5 @@ def _verify_fingerprint(response: Response) -> str:
     public = IdentityPublicKey(ed25519=identity.ed25519, mldsa65=identity.mldsa65)
     computed = compute_module_fingerprint(public, identity.sealing, identity.slot)
     if identity.fingerprint != computed:
-        raise errors.FormatError("its fingerprint does not match its public keys")
+        raise errors.FormatError("the module's fingerprint does not match its public keys")
     return computed

@@ -64,7 +64,10 @@ def sign_request(request: Path, key: Path | None, agent_key: Path | None, output
 def gather_signatures(
     source: DomainDocumentLocation, request: Path, signatures: list[Path], output: Path | None, *, as_json: bool
 ) -> int:
-    """Combine signatures into an approved request; return WAITING if they do not form a quorum yet."""
+    """Write a file that bundles a change request with its operators' signatures, and return the exit status.
+
+    If the signatures do not form a quorum yet, no file is written and the status is ``ExitStatus.WAITING``.
+    """
     domain = read_domain(source)
     encoded, _ = files.read_request(request)
     approved = ApprovedRequest(encoded, change_request.deduplicate_signatures(files.read_signatures(signatures)))

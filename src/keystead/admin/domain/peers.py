@@ -39,7 +39,10 @@ class LocalServicesClient:
         self._data = data.resolve()
 
     def fetch_member(self, address: str, name: str) -> state.Member:
-        """Query the identity of the module at an address, and return it as a member with this name."""
+        """Fetch the public keys of the security module at ``address``.
+
+        Returns them as a ``Member`` record named ``name``, ready to be added to the domain.
+        """
         response = self._call(address, messages.Identify(), messages.PublicIdentity)
         public = IdentityPublicKey(ed25519=response.ed25519, mldsa65=response.mldsa65)
         return state.Member.from_public_keys(name, public, response.sealing, response.slot)
@@ -97,12 +100,17 @@ class LocalServicesClient:
             except (NoDomain, NotAMember, PeerUnavailable):
                 continue
             if result.key is not None and not result.versions:
-                raise NotFoundError(f"{result.key} is not damaged", _DAMAGED_KEYS_ADVICE)
+                raise NotFoundError(
+                    f"{result.key} is not damaged, so there is nothing to discard", _DAMAGED_KEYS_ADVICE
+                )
             return change_request.DamagedKey(result.key or arn, result.versions)
-        raise PeerUnavailable("no module responds")
+        raise PeerUnavailable("none of this host's security modules responded")
 
     def fetch_pending_token_hash(self) -> bytes:
-        """Return the hash of the domain token that is being installed; raises FormatError if there is none."""
+        """Return the token hash of the domain change that the coordinator is rolling out to the modules.
+
+        Raises FormatError if no change is in progress.
+        """
         status = asyncio.run(
             coordinator_client.fetch_status(
                 unix.UnixNetwork(), self._resolve_address(format_socket_address(COORDINATOR))

@@ -87,11 +87,13 @@ def request_change(
     try:
         change = build_change(domain.state, peers.LocalServicesClient(source.data))
     except FormatError as error:
-        raise NotFoundError(str(error), "keystead domain show lists names and ids") from None
+        raise NotFoundError(str(error), "run 'keystead domain show' to list names and ids") from None
     except Refusal as refusal:
-        raise ForbiddenError(str(refusal), "keystead domain show prints the state of the domain") from None
+        raise ForbiddenError(str(refusal), "run 'keystead domain show' to see the state of the domain") from None
     except PeerUnavailable as error:
-        raise UnreachableError(str(error), "check that it is running, and read its log") from None
+        raise UnreachableError(
+            str(error), "check that the modules and the coordinator are running, and read their logs"
+        ) from None
     return write_request(source, domain, change, options)
 
 
@@ -110,7 +112,7 @@ def request_host_removal(
     try:
         removal = host_removal.build_host_removal(domain.state, history, names, also, lost=lost, loses_keys=loses_keys)
     except FormatError as error:
-        raise NotFoundError(str(error), "keystead domain show lists names and ids") from None
+        raise NotFoundError(str(error), "run 'keystead domain show' to list names and ids") from None
     level = read_format_level(HostDisk(source.directory or source.data / DOMAIN_DIRECTORY, public=True))
     host_removal.check_removal_request_size(domain.state, removal, level, source.data)
     return write_request(source, domain, removal, options)
@@ -137,7 +139,10 @@ def write_request(
     change: change_request.DomainChange,
     options: RequestOptions,
 ) -> int:
-    """Write the request for an already built change or, with ``--sign-with``, sign and install it."""
+    """Wrap ``change`` in a change request, and write the request to a file.
+
+    With ``--sign-with``, the request is signed and installed instead.
+    """
     expires = HostClock().now() + options.lifetime_ms
     request = change_request.ChangeRequest(
         domain.state.domain, domain.hash, change, expires, SystemRandomness().token(_NONCE_BYTES)
@@ -190,7 +195,10 @@ def _confirm_fingerprints(preview: ChangePreview) -> None:
     for item in preview.comparisons:
         print_message(format_fingerprint_instruction(item))
         if confirm("Do the fingerprints match?") is False:
-            raise ForbiddenError("nothing was signed", "find out who modified it in transit, and copy it again")
+            raise ForbiddenError(
+                "the fingerprints do not match, so nothing was signed",
+                "the file may have been modified in transit: find out by whom, and copy it again",
+            )
 
 
 def format_fingerprint_instruction(item: FingerprintCheck) -> str:
@@ -215,7 +223,10 @@ def _sign_and_install(
 
 
 def preview_request(domain: DomainDirectory, request: change_request.ChangeRequest) -> ChangePreview:
-    """Preview a request's changes; raises OperatorError if it is invalid or for another domain state."""
+    """Describe what a request would change.
+
+    Raises OperatorError if the request is invalid, or was written for another domain or another domain version.
+    """
     if request.domain != domain.state.domain:
         raise ForbiddenError(
             "the request is for another domain", "use the documents of that domain, with --data or --domain-directory"
@@ -223,14 +234,17 @@ def preview_request(domain: DomainDirectory, request: change_request.ChangeReque
     if request.predecessor != domain.hash:
         raise ForbiddenError(
             f"the request is not for version {domain.state.version} of the domain",
-            "copy the domain directory again, or write a new request if the domain has changed",
+            "if you use --domain-directory, refresh that copy from a Keystead host; "
+            "if the domain has changed since the request was written, write a new request",
         )
     removes_hosts = isinstance(request.change, change_request.RemoveHost)
     try:
         history = host_removal.read_host_history(domain) if removes_hosts else EMPTY_HOST_HISTORY
         return preview_change(domain.state, request, history)
     except Refusal as refusal:
-        raise ForbiddenError(f"the modules will reject this request: {refusal}", "write another request") from None
+        raise ForbiddenError(
+            f"the modules will reject this request: {refusal}", "write a new request that avoids this problem"
+        ) from None
 
 
 def check_approval(domain: DomainDirectory, approved: change_request.ApprovedRequest) -> approval.ApprovalProgress:

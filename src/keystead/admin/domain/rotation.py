@@ -187,4 +187,4 @@ def _run_request(request: Coroutine[Any, Any, RotationStatus]) -> RotationStatus
             f"the coordinator does not respond: {error}", "start keystead, or read the coordinator's log"
         ) from None
     except Refusal as refusal:
-        raise ForbiddenError(str(refusal), "keystead rotation status shows the state of the rotation") from None
+        raise ForbiddenError(str(refusal), "run 'keystead rotation status' to see the state of the rotation") from None

@@ -66,7 +66,8 @@ def verify_receipt(source: documents.DomainDocumentLocation, receipt: Path, *, a
         body = receipts.verify_receipt(files.read_document(receipt), _index_states_by_hash(domain))
     except errors.Refusal as refusal:
         raise errors.ForbiddenError(
-            f"{receipt} is not a valid receipt: {refusal}", "copy the receipt and the domain's documents again"
+            f"{receipt} is not a valid receipt: {refusal}",
+            "get fresh copies of the receipt and the domain directory from the Keystead host",
         ) from None
     report = _build_report(body, domain.state)
     if as_json:

@@ -80,8 +80,8 @@ def load_human_operator_key(data: Path, key: Path | None) -> OperatorKey:
 def load_submitter_key(data: Path, key: Path | None) -> OperatorKey:
     """Load the key of the operator who submits an approved request; raises OperatorError.
 
-    The default is the first operator's key or, on a production host, the coordinator's. Using the coordinator's key is
-    harmless, because the coordinator could submit any approved request itself.
+    The default is the operator key that ``keystead up`` created. A production host lacks that key, so the coordinator's
+    key is used there. This is harmless, because the coordinator could submit any approved request itself.
     """
     if key is None and not (data / locate_operator_key(FIRST_HUMAN_OPERATOR_NAME)).exists():
         coordinator_key = data.resolve() / locate_operator_key(COORDINATOR)
@@ -107,8 +107,12 @@ def sign_with_agent(public_key: Path, encoded: bytes) -> bytes:
     try:
         OperatorPublicKey.from_line(_read_key_file(public_key).decode("utf-8", "replace"))
     except FormatError as error:
-        raise ForbiddenError(f"{public_key}: {error}", "ssh-add -L lists the keys in the agent") from None
-    return _sign_request_with_ssh_keygen(public_key, encoded, "ssh-add -L lists the keys in the agent", in_agent=True)
+        raise ForbiddenError(
+            f"{public_key}: {error}", "run 'ssh-add -L', and use one of the public keys that it lists"
+        ) from None
+    return _sign_request_with_ssh_keygen(
+        public_key, encoded, "run 'ssh-add -L', and use one of the public keys that it lists", in_agent=True
+    )
 
 
 def _sign_request_with_ssh_keygen(key: Path, encoded: bytes, next_step: str, *, in_agent: bool = False) -> bytes:

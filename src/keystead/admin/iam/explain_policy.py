@@ -127,7 +127,8 @@ def _build_unregistered_caller(options: ExplainOptions) -> Caller:
         return Caller(build_principal(options.principal, role=options.role))
     except FormatError:
         raise UsageError(
-            f"{options.principal} cannot send requests", "give a user, a session with --role, or root"
+            f"{options.principal} cannot send requests",
+            "specify the ARN of a user or a root user, or the ARN of a role session together with --role",
         ) from None
 
 
@@ -156,7 +157,7 @@ def _load_registered_caller(data: Path, name: str) -> Caller:
 def _build_evaluation_request(options: ExplainOptions, caller: Caller) -> request.EvaluationRequest:
     arn = parse_arn(options.key)
     if arn is None:
-        raise UsageError(f"{options.key} is not the ARN of a key", "give it as aws kms describe-key prints it")
+        raise UsageError(f"{options.key} is not the ARN of a key", "run 'aws kms describe-key' to look up the ARN")
     context = parse_pairs(options.encryption_context)
     values: dict[str, condition_keys.ConditionValue] = {**caller.context}
     values |= condition_keys.group_by_condition_key("", parse_pairs(options.conditions).items())

@@ -113,7 +113,8 @@ def _read_keys(file: Path) -> tuple[issuers.IssuerKey, ...]:
     except FormatError as error:
         where = describe_json_error(text) or find_lookalike(text)
         raise ForbiddenError(
-            f"{file}{where and ', '}{where}: {error}", "save the document that the issuer publishes"
+            f"{file}{where and ', '}{where}: {error}",
+            "use an unmodified copy of the JSON Web Key Set (JWKS) that the issuer publishes",
         ) from None
 
 

@@ -132,7 +132,10 @@ def _describe_trust_changes(document: PolicyDocument, name: str) -> Iterator[str
 
 
 def _matches_all_buckets_arn(statement: Statement) -> bool:
-    """Return whether a statement's resources match the ARN that s3:ListAllMyBuckets uses, without listing ``*``."""
+    """Return whether a statement's resources match the ARN against which s3:ListAllMyBuckets is authorized.
+
+    Returns False if one of the resources is a plain ``*``.
+    """
     texts = statement.resources.texts if statement.resources else ()
     return "*" not in texts and any(
         compile_resource_pattern(text, variables=False)(ALL_BUCKETS_ARN, {}, Budget()) for text in texts

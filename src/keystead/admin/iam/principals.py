@@ -67,7 +67,10 @@ def read_text(path: Path) -> str:
 
 
 def read_policy(path: Path, kind: PolicyKind) -> tuple[str, PolicyDocument]:
-    """Return a policy as text and parsed; raises NotFoundError, or ForbiddenError for an invalid one."""
+    """Read a policy file, and return both its text and the parsed document.
+
+    Raises NotFoundError if the file is unreadable, and ForbiddenError if the policy is invalid.
+    """
     text = read_text(path)
     try:
         return text, parse_policy(text, kind)
@@ -216,8 +219,8 @@ def revoke_access_key(data: Path, access_key_id: str, *, as_json: bool) -> int:
         root_credentials = endpoint.read_credentials(data)
         if root_credentials is not None and root_credentials.access_key_id == access_key_id:
             raise errors.ForbiddenError(
-                "this access key is still in use: keystead env prints it for clients",
-                "create another one first: keystead principal key root",
+                "this access key is still in use: clients get it from 'keystead env'",
+                "first create a new access key for the root user by running 'keystead principal key root'",
             )
         credentials.replace_identities(remaining)
     if as_json:
@@ -293,15 +296,16 @@ def show_principal(data: Path, name: str, *, as_json: bool) -> int:
 
 
 def _indent_policy(text: str) -> list[str]:
-    """Return the lines of a policy document. The ARN of a managed policy stays as it is."""
+    """Pretty-print a JSON policy as a list of lines. If ``text`` is a managed policy's ARN, it is the only line."""
     return msgspec.json.format(text).split("\n") if text.startswith("{") else [text]
 
 
 def check_principals(data: Path, *, as_json: bool) -> int:
-    """Print warnings for stored policies, and the statements that earlier versions evaluated differently.
+    """Check the stored policies, print warnings, and return the exit status.
 
-    Returns ``ExitStatus.WAITING`` if there are warnings. A changed evaluation alone does not count, because the new
-    behavior is usually what the policy's author meant.
+    Also lists statements that earlier versions of Keystead evaluated differently. The status is ``ExitStatus.WAITING``
+    only if there are warnings. A changed evaluation does not affect the status, because the new behavior is usually
+    what the policy's author meant.
     """
     findings: dict[str, list[str]] = {}
     has_problems = False
@@ -393,8 +397,8 @@ def translate_store_errors() -> Iterator[None]:
     except errors.UnknownSealingKey as error:
         raise errors.OperatorError(
             str(error),
-            "repeat the command in a second; if no host has the identity store's encryption key, "
-            f"see {format_command('principal', 'reinstate')}",
+            "this host may not have received the identity store's encryption key yet, so try again in a second; "
+            f"if no host has that key, restore the store with {format_command('principal', 'reinstate')}",
         ) from None
     except errors.ConflictError:
         raise errors.OperatorError(
@@ -402,7 +406,8 @@ def translate_store_errors() -> Iterator[None]:
         ) from None
     except errors.RepositoryError as error:
         raise errors.OperatorError(
-            f"the identity store cannot be shared with other hosts: {error}", "repeat the command"
+            f"sharing the identity store with the other hosts failed: {error}",
+            "check that the database is reachable, and repeat the command",
         ) from None
     except errors.NotWrittenDown as error:
         raise errors.OperatorError(
@@ -411,8 +416,8 @@ def translate_store_errors() -> Iterator[None]:
         ) from None
     except errors.NeedsHigherLevel:
         raise errors.ForbiddenError(
-            "services of an earlier version would ignore this change",
-            f"first {format_command('upgrade', 'finish')}, then {format_command('principal', 'replace-keys')}",
+            "services that run an earlier version of Keystead would ignore this change",
+            f"first run {format_command('upgrade', 'finish')}, then {format_command('principal', 'replace-keys')}",
         ) from None
     except (errors.FormatError, errors.SealError) as error:
         raise _build_unreadable_store_error(error) from None

@@ -34,7 +34,10 @@ class KeyReplacementReport(msgspec.Struct, frozen=True):
 
 
 def replace_keys(data: Path, chosen: Collection[str], *, end_sessions: bool, as_json: bool) -> int:
-    """Replace the authentication service's encryption keys for these purposes (default: all); raises OperatorError."""
+    """Replace the authentication service's encryption keys; raises OperatorError.
+
+    The service has one key per purpose. ``chosen`` selects purposes by name; if it is empty, all keys are replaced.
+    """
     with lock_identity_store(data, "replace-keys") as credentials:
         is_first = not credentials.has_rotatable_keys
         _require_finished_upgrade(data, credentials)
@@ -58,7 +61,10 @@ def replace_keys(data: Path, chosen: Collection[str], *, end_sessions: bool, as_
 
 
 def reinstate_identities(data: Path, source: Path, *, as_json: bool) -> int:
-    """Restore the principals from another data directory, such as a restored backup; raises OperatorError."""
+    """Restore the identity store from the data directory ``source``, such as an unpacked backup.
+
+    Raises OperatorError.
+    """
     older = read_identity_store(source)
     disk = open_store_directory(data)
     with (
@@ -88,12 +94,15 @@ def reinstate_identities(data: Path, source: Path, *, as_json: bool) -> int:
 
 
 def _require_finished_upgrade(data: Path, credentials: CredentialStore) -> None:
-    """Raise ForbiddenError until the upgrade is finished, because older services cannot read replaced keys."""
+    """Raise ForbiddenError if ``keystead upgrade finish`` has to be run first.
+
+    Older versions of Keystead cannot read an identity store whose encryption keys have been replaced.
+    """
     if (
         not credentials.has_rotatable_keys
         and read_format_level(HostDisk(data / DOMAIN_DIRECTORY)) < SEALING_KEYS_MIN_FORMAT_LEVEL
     ):
         raise errors.ForbiddenError(
-            "services of an earlier version could not read the identity store after this change",
-            f"first {format_command('upgrade', 'finish', data=data)}",
+            "this change would make the identity store unreadable for earlier versions of Keystead",
+            f"first run {format_command('upgrade', 'finish', data=data)}",
         )

@@ -91,13 +91,14 @@ def put_principal(
         print_message(f"this removes from {arn}:", *removed)
         if not confirm("Remove these?"):
             raise errors.ForbiddenError(
-                "nothing was changed", f"to change single fields, use keystead principal update {name}"
+                "the removal was not confirmed, so nothing was changed",
+                f"to change only some fields, use keystead principal update {name}",
             )
         accepted = removed
 
 
 def update_principal(data: Path, name: str, options: PrincipalUpdate, *, as_json: bool) -> int:
-    """Change the fields of an existing principal that the options name, and print its ARN."""
+    """Update an existing principal, and print its ARN. Only the fields set in ``options`` change."""
     if options == PrincipalUpdate():
         raise errors.UsageError("no changes were specified", "see keystead principal update --help")
     apply_options = _prepare_update(options)

@@ -66,7 +66,10 @@ class RegistrationReport(CertificateReport, frozen=True):
 
 
 def register_certificate(data: Path, name: str, options: CertificateOptions, *, is_renewal: bool, as_json: bool) -> int:
-    """Give a new or an existing client a certificate, and print the settings that it needs; raises OperatorError."""
+    """Register a certificate for a new or existing KMIP client, and print the client's connection settings.
+
+    The certificate is either supplied in ``options`` or generated. Raises OperatorError.
+    """
     now, server = HostClock().now(), describe_server(data)
     certificate, contents = _prepare_certificate(name, options, now)
     if server.certificate:
@@ -129,14 +132,16 @@ def list_clients(data: Path, *, as_json: bool) -> int:
 def _prepare_certificate(
     name: str, options: CertificateOptions, now: int
 ) -> tuple[ClientCertificate, dict[str, bytes]]:
-    """Return the certificate to register, and the new files for the client by name."""
+    """Return the certificate to register, and a dict (file name to content) of files to write for the client."""
     if options.certificate is not None:
         if options.days is not None:
-            raise UsageError("an existing certificate has its own expiry", "omit --days")
+            raise UsageError("--days cannot change the expiry date of an existing certificate", "omit --days")
         try:
             return ClientCertificate(*read_client_certificate(files.read_document(options.certificate))), {}
         except FormatError as error:
-            raise ForbiddenError(f"{options.certificate}: {error}", "name the client's TLS certificate") from None
+            raise ForbiddenError(
+                f"{options.certificate}: {error}", "specify the client's TLS certificate with --certificate"
+            ) from None
     if options.output is None:
         raise UsageError(
             "the client needs a certificate", "use --output to create one, or --certificate to register an existing one"
@@ -158,13 +163,16 @@ def _resolve_client(identities: Identities, name: str) -> str:
 
 
 def _prepare_user(credentials: CredentialStore, arn: str, now: int) -> Identities:
-    """Return the identities with a user who may use KMIP. An existing user keeps its other settings."""
+    """Return all identities, after creating or updating the user ``arn`` so that the user may use KMIP.
+
+    An existing user keeps its other settings.
+    """
     identities, prefix = credentials.identities, principals.get_unique_id_prefix(arn)
     known = [identity for identity in identities if identity.arn == arn]
     user = known[0] if known else Identity(arn, credentials.generate_id(prefix), created=now)
     client_certificates.require_user(user)
     if user.certificates:
-        raise ForbiddenError(f"{arn} is a KMIP client already", "give it another certificate with keystead kmip renew")
+        raise ForbiddenError(f"{arn} is already a KMIP client", "to add another certificate, run 'keystead kmip renew'")
     policies = {_POLICY_NAME: CLIENT_POLICY} | user.inline_policies  # an operator may have narrowed it
     return principals.put_identity(
         identities, replace(user, policies=tuple(policies.values()), policy_names=tuple(policies))

@@ -63,7 +63,7 @@ def check_redirect_uri(uri: str, port: int) -> None:
                 raise UsageError(f"the port in {uri} does not match --port", "omit one of the two ports")
             return
     raise UsageError(
-        f"{uri} is not a redirect URI on this computer", "write http://localhost or http://127.0.0.1, a port and a path"
+        f"{uri} is not a redirect URI on this computer", "use http://localhost:PORT/PATH or http://127.0.0.1:PORT/PATH"
     )
 
 
@@ -75,9 +75,10 @@ def begin_sign_in(
     port: int,
     randomness: Randomness,
 ) -> Iterator[tuple[BrowserSignIn, str]]:
-    """Listen for the callback and open the sign-in page; yield the sign-in and the instruction for the user.
+    """Listen for the OAuth redirect, and open the sign-in page in a browser; raises OperatorError.
 
-    If the redirect URI has no port, it gets ``port``, or any free port if that is 0. Raises OperatorError.
+    Yields the state needed to finish signing in, and an instruction to show to the user. The listener uses the port in
+    the redirect URI. If the URI has none, it uses ``port``, where 0 means any free port.
     """
     parts = urlsplit(redirect_uri)
     with ExitStack() as stack:
@@ -112,7 +113,7 @@ def finish_sign_in(
 
 
 def _listen(addresses: Sequence[str], port: int, stack: ExitStack) -> list[socket.socket]:
-    """Listen on the same port of each address. Only the first address has to exist on this computer."""
+    """Listen on all the addresses, using one port number. Only the first address has to exist on this computer."""
     listeners: list[socket.socket] = []
     for address in addresses:
         family = socket.AF_INET6 if ":" in address else socket.AF_INET
@@ -226,7 +227,8 @@ def _open_sign_in_page(page: str) -> None:
     is_printed = print_to_terminal("sign in on the page that your browser shows, or open it yourself:", page)
     if not is_printed and not has_browser():
         raise ForbiddenError(
-            "there is no browser or terminal to show the sign-in page", "run the same command in a terminal first"
+            "there is no browser or terminal to show the sign-in page",
+            "sign in by running the same command in a terminal, then try again here",
         )
     if has_browser():
         # Without -P, Python would import modules from the current directory, which may be an untrusted checkout.

@@ -43,7 +43,10 @@ class DeviceSignIn(msgspec.Struct, frozen=True, tag=True):
 def begin_sign_in(
     provider: providers.ProviderMetadata, client: providers.OidcClient, randomness: Randomness
 ) -> tuple[DeviceSignIn, str]:
-    """Request a code and show it; return the sign-in and the instruction for the user. Raises OperatorError."""
+    """Request a sign-in code from the identity provider, and show it; raises OperatorError.
+
+    Returns the state needed to finish signing in, and an instruction to show to the user.
+    """
     if not provider.device_authorization_endpoint:
         raise ForbiddenError(
             f"{client.issuer} does not support signing in on another device", "run the command where there is a browser"
@@ -62,7 +65,8 @@ def begin_sign_in(
     instruction = f"open {page} and enter the code {device.user_code}"
     if not print_to_terminal(instruction):
         raise ForbiddenError(
-            "there is no terminal to show the sign-in code", "run the same command in a terminal first"
+            "there is no terminal to show the sign-in code",
+            "sign in by running the same command in a terminal, then try again here",
         )
     return DeviceSignIn(device, verifier), instruction
 

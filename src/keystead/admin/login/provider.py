@@ -83,7 +83,10 @@ def fetch_provider_metadata(client: OidcClient) -> ProviderMetadata:
 
 
 def drop_unsupported_scopes(client: OidcClient, provider: ProviderMetadata) -> OidcClient:
-    """Return the client without the ``offline_access`` scope if the provider does not list it and would reject it."""
+    """Remove the ``offline_access`` scope from the client settings if the provider does not support it.
+
+    Such a provider would reject the sign-in request.
+    """
     if not provider.scopes_supported or _OFFLINE_ACCESS_SCOPE in provider.scopes_supported:
         return client
     return replace(client, scope=" ".join([scope for scope in client.scope.split() if scope != _OFFLINE_ACCESS_SCOPE]))

@@ -63,7 +63,7 @@ def decrypt_object(name: ObjectName, target: Path, url: str, signer: Signer, *, 
     if target.is_symlink() or (target.exists() and not target.is_file()):  # it would be replaced, not written to
         raise UsageError(
             f"{target} is not a regular file",
-            "choose a regular file: the content is released only after all of it is verified",
+            "choose a regular file: the output cannot be streamed, because all of it must be verified first",
         )
     try:
         size = asyncio.run(_decrypt_to_file(name, target, url, signer))
@@ -96,7 +96,10 @@ async def _decrypt_to_file(name: ObjectName, target: Path, url: str, signer: Sig
 
 
 async def _get_lowest_format_level() -> int:
-    """Return format level 0, so that this read-only command never writes metadata updates to the object store."""
+    """Return 0, as if the installation supported only the oldest data formats.
+
+    Metadata updates are written to the object store only at higher format levels, so this keeps the command read-only.
+    """
     return 0
 
 

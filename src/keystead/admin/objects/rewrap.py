@@ -57,7 +57,7 @@ class StorageClient:
         if missing:
             raise UsageError(
                 f"missing environment variables: {', '.join(missing)}",
-                f'run eval "$({format_command("env")})" while keystead up --storage runs, '
+                f'start "keystead up --storage" and then run eval "$({format_command("env")})", '
                 "or set the values that your S3 client uses",
             )
         endpoint, self._access_key_id, self._secret = (environment[name] for name in _REQUIRED_VARIABLES)
@@ -161,7 +161,10 @@ def _load_progress(progress: Path | None, initial: RewrapProgress) -> RewrapProg
 def _list_version_pages(
     client: StorageClient, position: RewrapProgress
 ) -> Iterator[tuple[list[tuple[str, str]], RewrapProgress]]:
-    """Yield each page of keys and versions with the position that follows it; raises OperatorError."""
+    """List a bucket's object versions page by page; raises OperatorError.
+
+    Yields each page's (object key, version ID) pairs, and the marker from which to resume after that page.
+    """
     while True:
         parameters = {
             "encoding-type": "url",
@@ -193,7 +196,7 @@ def _list_version_pages(
 
 
 def _rewrap_version(client: StorageClient, bucket: str, key_id: str, key: str, version: str) -> str:
-    """Rewrap one version; return an error message, or an empty string on success."""
+    """Re-encrypt the data key of one object version; return an error message, or an empty string on success."""
     query = "rewrap=" + (f"&versionId={quote(version, _UNRESERVED_URL_CHARACTERS)}" if version else "")
     path = f"/{bucket}/{quote(key, f'/{_UNRESERVED_URL_CHARACTERS}')}"
     # A deleted version needs no rewrap. Try twice, so that one spurious 404 cannot leave a version under the old key.

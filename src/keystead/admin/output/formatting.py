@@ -36,7 +36,7 @@ def format_time(milliseconds: int) -> str:
 
 
 def format_elapsed(since: int, now: int) -> str:
-    """Format the time between two timestamps in milliseconds, using the two largest units."""
+    """Format the time from ``since`` to ``now``, for example as ``2 h 5 min``. Both arguments are in milliseconds."""
     seconds = max(0, now - since) // 1000
     minutes, hours, days = seconds // 60, seconds // 3600, seconds // 86_400
     if days:

@@ -27,7 +27,10 @@ class PlainConsole(Console):
 
 
 def create_progress_bar() -> progress.Progress:
-    """Return a progress bar on standard error. Its task must have a ``pace`` field."""
+    """Return a progress bar on standard error.
+
+    Callers must pass ``pace=`` to ``add_task``: the text, such as a rate, that is shown to the right of the bar.
+    """
     description, pace = (
         progress.TextColumn(text, markup=False) for text in ("{task.description}", "{task.fields[pace]}")
     )

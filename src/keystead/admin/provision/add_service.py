@@ -80,7 +80,10 @@ class _ExistingHost(msgspec.Struct, frozen=True):
 
 
 def add_service(service: ServiceOptions, approval: requests.RequestOptions | None, *, as_json: bool) -> int:
-    """Set up and start a service, then request that the domain authorize its key if needed; raises OperatorError."""
+    """Set up and start a service; raises OperatorError.
+
+    If the service's signing key must be added to the domain, this also creates the change request for that.
+    """
     service_name, host = service.service_name, _read_host(service.root)
     options = _build_host_options(host, service)
     dependents = service_restarts.list_dependent_services(service_name, list(host.configurations))
@@ -120,8 +123,8 @@ def _list_modules_to_restart_manually(host: _ExistingHost, dependents: list[str]
     """Return the modules in ``dependents`` that the operator must restart by hand.
 
     That is all of them if any module has its root secret only in memory, and otherwise none. Such modules hold copies
-    of each other's root secrets. A restarted module reports ready before it has received those copies again, so
-    restarting the next module immediately could lose that module's secret.
+    of each other's root secrets. After a restart, module A reports ready before it has received its copy of B's secret
+    again. Restarting B at that moment could lose B's secret.
     """
     modules = [service_name for service_name in dependents if service_names.is_module(service_name)]
     return modules if any(getattr(host.configurations[name], "root_slot", "") == "memory" for name in modules) else []
@@ -153,7 +156,10 @@ def _read_host(root: Path) -> _ExistingHost:
 
 
 def _find_host_name(state: Path, domain: DomainState) -> str:
-    """Return the name under which the domain lists this host's link service; empty if it has none."""
+    """Return this host's name in the domain, or an empty string if the domain does not list the host.
+
+    The name is found through the public key of the ``link`` service, which connects this host to the others.
+    """
     path = state / f"{service_names.locate_operator_key(service_names.LINK)}.pub"
     if not path.exists():
         return ""
@@ -233,13 +239,17 @@ def _check_key_store_backends(root: Path) -> None:
     path = resolve_in_root(root, production.KEY_STORE_BACKENDS_FILE)
     if not path.exists():
         raise NotFoundError(
-            f"there is no file {path}", "describe the key stores in it: docs/how-to/custom-key-stores.md"
+            f"there is no file {path}",
+            "create this file and list your key stores in it; see docs/how-to/custom-key-stores.md",
         )
     load(path, schema.KeyStoreBackends)
 
 
 def _require_unchanged_service_setting(service_name: str, current: msgspec.Struct, desired: msgspec.Struct) -> None:
-    """Raise ForbiddenError if the service exists with a different setting, which the command would ignore."""
+    """Raise ForbiddenError if the command-line options contradict the service's existing configuration.
+
+    The command does not reconfigure an existing service, so it would silently ignore the options.
+    """
     field = SERVICES[service_name].option_field
     if field and getattr(current, field) != getattr(desired, field):
         raise ForbiddenError(
@@ -256,7 +266,7 @@ def _find_private_tls_key(host: _ExistingHost) -> Path | None:
 
 
 def _plan_database_access(host: _ExistingHost, service_name: str) -> tuple[str, set[Path]]:
-    """Return a service's database URL, and the front end's credential files that it needs copies of."""
+    """Return the database URL for a new service, and the credential files to copy to it from the front end."""
     url = host.front_end.regions[0].repository
     named = {Path(value) for _, value in parse_qsl(urlsplit(url).query)}
     credentials = {path for path in named if path.parent == _FRONT_END_DIRECTORY}

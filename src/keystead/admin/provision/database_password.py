@@ -27,7 +27,9 @@ def replace_password(root: Path, source: Path, *, as_json: bool) -> int:
     state = resolve_in_root(root, production.STATE_DIRECTORY)
     installation = DataDirectory(state).read_installation()
     if installation is None:
-        raise NotFoundError(f"there is no production host in {root}", "make one with keystead init")
+        raise NotFoundError(
+            f"there is no production installation of Keystead under {root}", "create one with 'keystead init'"
+        )
     if installation.repository is None or not (state / service_names.COORDINATOR / production.PASSWORD_FILE).exists():
         raise ForbiddenError("this host does not use a database password", "see docs/how-to/postgresql.md")
     old_password = _read_password_file(state, service_names.COORDINATOR)
@@ -42,7 +44,10 @@ def replace_password(root: Path, source: Path, *, as_json: bool) -> int:
         try:
             asyncio.run(require_usable_database(url, DomainId(bytes.fromhex(installation.domain))))
         except RepositoryUnavailable as error:
-            raise OperatorError(f"nothing was changed: {error}", "check the database, and repeat the command") from None
+            raise OperatorError(
+                f"nothing was changed: {error}",
+                "check that the database is reachable and accepts the new password, and repeat the command",
+            ) from None
         # The coordinator's file is replaced last, because a repeated command reads the old password from it to find the
         # files that are not updated yet.
         for service in sorted(changed, key=lambda name: name == service_names.COORDINATOR):

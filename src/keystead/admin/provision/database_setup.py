@@ -68,7 +68,8 @@ def check_prerequisites(options: HostOptions) -> None:
     """Raise OperatorError unless this host can run a database server."""
     if options.layout != production.DeploymentLayout.SYSTEMD or options.root != Path("/"):
         raise UsageError(
-            "--own-database works only with systemd on this host", "omit --layout and --root, or give --database"
+            "--own-database works only with the systemd layout and the default --root",
+            "omit --layout and --root, or specify an external database with --database",
         )
     if options.database_password is not None:
         raise UsageError("--own-database uses certificates, not passwords", "omit --database-password-file")
@@ -96,7 +97,8 @@ def set_up_server(incoming: Path, domain: str, options: HostOptions, *, is_first
     elif not prepared.exists():
         raise ForbiddenError(
             f"{builtin_database.STATE_DIRECTORY} has the database of an earlier installation",
-            f"stop its units, and move it and {builtin_database.PUBLIC_DIRECTORY} away",
+            f"stop the old database's systemd units, then move {builtin_database.STATE_DIRECTORY} and "
+            f"{builtin_database.PUBLIC_DIRECTORY} elsewhere",
         )
     for folder in (production.STATE_DIRECTORY, production.CONFIGURATION_DIRECTORY, builtin_database.PUBLIC_DIRECTORY):
         folder.mkdir(exist_ok=True)
@@ -144,7 +146,7 @@ def _build_agent_configuration() -> schema.DatabaseConfiguration:
 
 
 def _parse_server_address(options: HostOptions) -> str:
-    """Return the host part of ``--address``, whose port is that of the link service; raises OperatorError."""
+    """Return the host part of ``--address``; raises OperatorError. The port belongs to another service."""
     host, _ = service_config.parse_tcp_address(options.address)
     try:
         return str(msgspec.convert(host, Address))
@@ -155,7 +157,7 @@ def _parse_server_address(options: HostOptions) -> str:
 
 
 def require_patroni() -> None:
-    """Raise NotFoundError unless the Patroni that comes with Keystead is installed."""
+    """Raise NotFoundError unless Keystead's own copy of Patroni is installed."""
     if not Path(patroni.PATRONI_EXECUTABLE).exists():
         raise NotFoundError(
             f"Patroni is not installed at {patroni.PATRONI_EXECUTABLE}",

@@ -57,7 +57,10 @@ class PatroniClusterClient:
 
 
 def require_upgradable_server() -> None:
-    """Raise OperatorError if this host's server could not be upgraded now. Call it before anything is changed."""
+    """Raise OperatorError if this host's PostgreSQL server cannot be upgraded safely right now.
+
+    Call this before changing anything.
+    """
     if not DATABASE_AGENT_CONFIG_FILE.exists():
         return
     require_patroni()
@@ -76,7 +79,10 @@ def require_upgradable_server() -> None:
 
 
 def upgrade_server() -> bool:
-    """Restart the server if it runs a different Patroni, and return whether it did; raises OperatorError."""
+    """Restart the database server if its running Patroni version differs from the installed version.
+
+    Returns whether the server was restarted. Raises OperatorError.
+    """
     if not DATABASE_AGENT_CONFIG_FILE.exists() or not _is_running_different_patroni_version():
         return False
     cluster = PatroniClusterClient()
@@ -120,7 +126,8 @@ def _wait_until(cluster: PatroniClusterClient, is_done: Callable[[Mapping[str, S
         if time.monotonic() > deadline:
             raise UnreachableError(
                 failure,
-                f"read {format_command('status')} and journalctl -u {DATABASE_SERVER_UNIT}, and repeat the command",
+                f"check the output of {format_command('status')} and journalctl -u {DATABASE_SERVER_UNIT}, "
+                "then retry the upgrade",
             )
         time.sleep(POLL_INTERVAL_SECONDS)
 

@@ -67,10 +67,11 @@ class DeploymentTarget(ABC):
         return production.UnixAccounts(production.CONTAINER_USER_AND_GROUP_IDS, production.CONTAINER_USER_AND_GROUP_IDS)
 
     def choose_module_count(self, devices: int, core_setting: int, minimum: int) -> int:  # noqa: ARG002 - only systemd uses both
-        """Return the number of security modules for a new host; by default ``minimum``.
+        """Return the number of security modules for a new host.
 
-        The default is fixed, because each module's container is declared separately. ``devices`` is the number of
-        hardware security modules, and ``core_setting`` is the value of ``--cores``.
+        This base implementation always returns ``minimum``, because each module's container is declared separately. The
+        systemd override also considers ``devices`` (the number of HSMs) and ``core_setting`` (the value of
+        ``--cores``).
         """
         return minimum
 
@@ -85,7 +86,7 @@ class DeploymentTarget(ABC):
         """Install whatever the services need on every host, if it is missing; raises OperatorError."""
 
     def move_database(self, source: Path, url: str) -> None:
-        """Move the repository from a SQLite file to another database."""
+        """Move the key database from a SQLite file to the PostgreSQL database at ``url``."""
         asyncio.run(move_to_postgresql(source, url))
 
     @abstractmethod
@@ -154,7 +155,10 @@ class SystemdTarget(_SingleHostTarget):
     has_units = True
 
     def read_accounts(self, root: Path) -> production.UnixAccounts:
-        """Return the users and groups of the host in ``root``; raises NotFoundError if their files are missing."""
+        """Read the Unix users and groups from ``etc/passwd`` and ``etc/group`` under the directory ``root``.
+
+        Raises NotFoundError if these files are missing.
+        """
         return production.read_unix_accounts(root)
 
     def choose_module_count(self, devices: int, core_setting: int, minimum: int) -> int:
@@ -223,7 +227,7 @@ class ContainerTarget(_SingleHostTarget):
         """Raise OperatorError for options that the containers do not support."""
         if options.audit_archives:
             raise UsageError(
-                "the containers include no archiver of audit trails",
+                "the container layout does not support archiving audit trails",
                 "omit --audit-archive, and see docs/how-to/containers.md",
             )
         super().check_options(options)
@@ -243,11 +247,11 @@ class KubernetesTarget(DeploymentTarget):
         _check_kubernetes_tls_options(options)
         if options.root == Path("/"):
             raise UsageError(
-                "--layout kubernetes needs a directory for the generated objects",
-                "give a new directory for it with --root",
+                "--layout kubernetes needs a directory for the generated Kubernetes manifests",
+                "specify a new directory with --root",
             )
         if options.database is None:
-            raise UsageError("pods cannot share a SQLite file", "give --database")
+            raise UsageError("pods cannot share a SQLite file", "specify a PostgreSQL URL with --database")
         if options.name:
             raise UsageError("--name is not supported on Kubernetes, where each pod has its own name", "omit --name")
         if options.tls_cert is not None or options.identity_tls_cert is not None:
@@ -262,9 +266,10 @@ class KubernetesTarget(DeploymentTarget):
         super().check_options(options)
 
     def move_database(self, source: Path, url: str) -> None:  # noqa: ARG002 - it may only be reachable from the pods
-        """Only check that the SQLite file contains no keys; the database may be reachable only from the pods.
+        """Check that the SQLite file contains no keys, so that nothing has to be moved.
 
-        The coordinator creates the tables when it starts.
+        This command cannot move keys, because the new database may be reachable only from the pods. The coordinator
+        creates the tables when it starts.
         """
         require_no_keys(source)
 
@@ -348,7 +353,10 @@ def _check_database_files(database: str, root: Path) -> None:
                     f"give an absolute path as {option}",
                 )
             if not install_files.resolve_in_root(root, path).exists():
-                raise NotFoundError(f"there is no file {path}, but the database URL refers to it", "copy it there")
+                raise NotFoundError(
+                    f"there is no file {path}, but the database URL refers to it",
+                    "copy the file to that path, or correct the URL",
+                )
 
 
 def require_no_keys(repository: Path) -> None:

@@ -84,7 +84,10 @@ def _wait_for_format_level_file(level: int) -> None:
 
 
 def _prevent_rollback(level: int) -> None:
-    """Make ``keystead up`` of older versions reject the data directory, which is the working directory."""
+    """Record the new format level, so that older versions of Keystead refuse to start on this data.
+
+    Applies only to ``keystead up``. The data directory must be the current working directory.
+    """
     directory = DataDirectory(Path())
     installation = directory.read_installation()
     if installation is not None and installation.format_level < level and is_managed_by_up_command(directory.path):
@@ -110,7 +113,7 @@ def undo_upgrade(data: Path, *, as_json: bool) -> int:
     if not done:
         raise errors.ForbiddenError(
             "the database has no schema changes that can be undone",
-            "after a finished upgrade, a rollback needs a backup: see docs/how-to/upgrade.md",
+            "to roll back a finished upgrade, restore a backup; see docs/how-to/upgrade.md",
         )
     if as_json:
         print_json({"undone": True})
@@ -138,8 +141,8 @@ def _query_format_levels(raise_to: int | None = None) -> FormatLevelStatus:
         return asyncio.run(fetch_format_levels(UnixNetwork(), format_socket_address(COORDINATOR), raise_to))
     except errors.PeerUnavailable as error:
         raise errors.UnreachableError(
-            f"the coordinator does not respond: {error}",
-            "start the coordinator with this version of keystead; it must be upgraded first",
+            f"the coordinator is not responding: {error}",
+            "upgrade the coordinator to this version of Keystead first, and make sure that it is running",
         ) from None
     except errors.Refusal as refusal:
         raise errors.ForbiddenError(
@@ -160,14 +163,15 @@ def _build_report(levels: FormatLevelStatus) -> UpgradeReport:
 
 def _require_confirmation(report: UpgradeReport, data: Path) -> None:
     """Ask the operator to confirm; raises OperatorError without a confirmation."""
-    cost = (
+    warning = (
         f"Version {report.oldest_version} will no longer start on this data. The only way to roll back is to restore a "
         "backup, which loses all later changes."
     )
-    if confirm(f"{cost} Finish the upgrade?"):
+    if confirm(f"{warning} Finish the upgrade?"):
         return
     raise errors.OperatorError(
-        f"the upgrade was not finished. {cost}", f"{format_command('upgrade', 'finish', '--yes', data=data)}"
+        f"the upgrade was not finished, because it needs your confirmation. {warning}",
+        f"to confirm, run {format_command('upgrade', 'finish', '--yes', data=data)}",
     )
 
 

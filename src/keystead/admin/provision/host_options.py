@@ -48,7 +48,7 @@ class HostOptions(HostSettings, frozen=True, kw_only=True):
         return self.database_password is not None or self.has_own_database
 
     def plan_server_certificates(self) -> dict[str, tuple[str, ...]]:
-        """Return the host names for the certificate of each TLS server that needs a self-signed one."""
+        """Map each service that needs a self-signed TLS certificate to the host names to put in it."""
         planned = {}
         for service, server in select_tls_servers(self).items():
             if server.tls_cert is None:

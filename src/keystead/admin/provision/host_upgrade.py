@@ -82,7 +82,10 @@ def _parse_unit_name(unit: str) -> tuple[str, int]:
 
 
 def upgrade_host(*, back: bool, as_json: bool) -> int:
-    """Replace the units, and restart each service once the previous one is ready; raises OperatorError."""
+    """Replace the systemd units, and restart the services one at a time; raises OperatorError.
+
+    Each service must be ready before the next is restarted.
+    """
     _require_systemd_host()
     if not back:
         database_upgrade.require_upgradable_server()
@@ -117,7 +120,8 @@ def _require_systemd_host() -> None:
     """Raise NotFoundError unless systemd runs the services of this host."""
     if not (production.STATE_DIRECTORY / INSTALLATION_FILE).exists() or not systemd_units.are_units_installed():
         raise NotFoundError(
-            "this host has no systemd units", "see docs/how-to/upgrade.md for keystead up and containers"
+            "this host has no systemd units",
+            "if you use 'keystead up' or containers, follow docs/how-to/upgrade.md instead",
         )
 
 
@@ -145,15 +149,15 @@ def _install_new_units() -> dict[str, str]:
 
 
 def _restore_previous_units() -> dict[str, str]:
-    """Reinstall the systemd units of the previous version, except that of the database server.
+    """Reinstall the previous version's systemd units, but keep the database server's current unit.
 
     The previous version's Patroni may be too old for a safe failover.
     """
     previous = {path.name: path.read_text() for path in sorted(PREVIOUS_UNITS_DIRECTORY.glob("*"))}
     if not previous:
         raise ForbiddenError(
-            "this host has no previous units to roll back to",
-            "install the older version, and run its keystead upgrade host",
+            "this host has no systemd units from a previous version to roll back to",
+            "install the older version, and use it to run 'keystead upgrade host'",
         )
     if not Path(_find_program(previous)).exists():
         raise NotFoundError(
@@ -169,12 +173,12 @@ def _restore_previous_units() -> dict[str, str]:
 
 
 def _check_rollback_possible(program: str) -> None:
-    """Raise ForbiddenError if the upgrade was finished, so that the previous version cannot read all data."""
+    """Raise ForbiddenError if the older ``program`` cannot read the data formats that a finished upgrade enabled."""
     needed = VERSION_BY_LEVEL.get(read_format_level(HostDisk(production.DOMAIN_DIRECTORY)), keystead.__version__)
     version = systemd_units.run_command(program, "--version").split()[-1]
     if _parse_version(version) < _parse_version(needed):
         raise ForbiddenError(
-            f"the upgrade was finished, and version {version} cannot read all data any more",
+            f"the upgrade was finished, so some data may be in formats that version {version} cannot read",
             "to roll back, restore a backup: see docs/how-to/upgrade.md",
         )
 
@@ -195,7 +199,7 @@ def _find_program(installed: dict[str, str]) -> str:
 
 
 def _update_command_symlink(installed: dict[str, str]) -> str:
-    """Point the ``keystead`` command at the program that these units run, and return that program."""
+    """Point the ``keystead`` symlink at the executable used by the ``installed`` systemd units; return its path."""
     program = _find_program(installed)
     if COMMAND_SYMLINK.is_symlink():
         new = COMMAND_SYMLINK.with_name(f".{COMMAND_SYMLINK.name}.new")
@@ -221,7 +225,7 @@ def _restart_unit(unit: str, progress: dict[str, set[str]]) -> None:
     while new := _find_problems(configuration) - before:
         if time.monotonic() > deadline:
             raise UnreachableError(
-                f"after its restart, {unit} {' and '.join(sorted(new))}",
+                f"{unit} did not recover after its restart: it {' and '.join(sorted(new))}",
                 f"read journalctl -u {unit} and try again, or roll back: {format_command('upgrade', 'host', '--back')}",
             )
         time.sleep(_POLL_INTERVAL_SECONDS)
@@ -229,7 +233,7 @@ def _restart_unit(unit: str, progress: dict[str, set[str]]) -> None:
 
 
 def _find_problems(configuration: Path) -> set[str]:
-    """Return the current problems of one service, including whether the host's keys are unusable."""
+    """Return the current health problems of one service. Unusable KMS keys on this host count as a problem too."""
     health, endpoints = query_health(configuration), read_endpoint(production.STATE_DIRECTORY)
     url = urlsplit(endpoints.url)
     parts = asyncio.run(

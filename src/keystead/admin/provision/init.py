@@ -80,7 +80,7 @@ def initialize_host(
 
 
 def _index_key_files_by_operator(keys: Sequence[Path], options: HostOptions) -> dict[str, Path]:
-    """Return the key files by operator name. With several keys, each operator is named after the file."""
+    """Map operator names to their key files. If there are several files, the file names become the operator names."""
     if options.quorum is not None and options.quorum > len(keys):
         raise UsageError(
             f"a quorum of {options.quorum} needs at least that many operators", "repeat --operator-key for each person"
@@ -97,7 +97,10 @@ def _index_key_files_by_operator(keys: Sequence[Path], options: HostOptions) -> 
 
 
 def _require_existing_operators(names: Iterable[str], domain: str, incoming: Path, state: Path) -> None:
-    """Raise UsageError unless an existing domain lists these operators, because ``init`` cannot add any."""
+    """Raise UsageError if one of the ``names`` is not an operator of the existing domain.
+
+    ``keystead init`` cannot add operators to a domain that already exists.
+    """
     # An interrupted run may already have moved some or all of the documents, so look in both directories.
     documents = [
         entry for parent in (state, incoming) for entry in (parent / data_directory.DOMAIN_DIRECTORY).glob("*")
@@ -110,7 +113,7 @@ def _require_existing_operators(names: Iterable[str], domain: str, incoming: Pat
     if unknown := [name for name in names if name not in listed]:
         raise UsageError(
             f"the existing domain has no operator {', '.join(unknown)}",
-            "give the keys of its operators, and see docs/how-to/operators-and-quorums.md",
+            "specify the keys of existing operators with --operator-key; see docs/how-to/operators-and-quorums.md",
         )
 
 
@@ -163,7 +166,10 @@ def _move_operator_key(incoming: Path, target: Path) -> None:
         if not target.exists():
             files.write_secret(target, source.read_bytes())
         elif target.read_bytes() != source.read_bytes():
-            raise ForbiddenError(f"{target} is another operator's key", "name another file with --operator-key")
+            raise ForbiddenError(
+                f"{target} already exists and contains a different operator key",
+                "specify another path with --operator-key",
+            )
         system.HostDisk(source.parent).remove(source.name)
 
 

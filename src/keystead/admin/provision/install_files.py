@@ -28,7 +28,7 @@ STATE_DIRECTORIES: Final[Mapping[str, production.DirectoryOwnership]] = {
 
 
 def resolve_in_root(root: Path, path: Path) -> Path:
-    """Return the location of a host's absolute path when the host's root directory is ``root``."""
+    """Return an absolute path with ``root`` prepended: ``/etc/keystead`` becomes ``ROOT/etc/keystead``."""
     return root / path.relative_to("/")
 
 
@@ -38,7 +38,7 @@ def take_ownership(incoming: Path) -> None:
     Otherwise the user who ran ``keystead up`` on it could plant links that lead this command to other files.
     """
     if incoming.is_symlink():
-        raise ForbiddenError(f"{incoming} is a link", "move the directory itself there")
+        raise ForbiddenError(f"{incoming} is a symbolic link", "replace the link with the directory that it points to")
     if not incoming.exists():
         return
     for _, _, _, descriptor in os.fwalk(incoming):
@@ -74,7 +74,7 @@ def install_state_files(incoming: Path, modules: Sequence[str], root: Path, acco
 
 
 def _move_database_to_own_directory(incoming: Path) -> None:
-    """Move the SQLite database into its own directory, which the users of two services can write to."""
+    """Move the SQLite database into its own directory, which the services that use the database can all write to."""
     directory = incoming / production.REPOSITORY_DIRECTORY.name
     directory.mkdir(exist_ok=True)
     for path in sorted(incoming.glob(f"{data_directory.SQLITE_FILE}*")):
@@ -165,7 +165,8 @@ def ensure_archiver_key(incoming: Path, root: Path) -> None:
         )
     except FormatError as error:
         raise ForbiddenError(
-            f"the archiver's key is damaged: {error}", f"remove {production.STATE_DIRECTORY / file}"
+            f"the archiver's key is damaged: {error}",
+            f"remove {production.STATE_DIRECTORY / file}, and run the command again to generate a new key",
         ) from None
     public_path = resolve_in_root(root, production.ARCHIVER_PUBLIC_KEY_FILE)
     HostDisk(public_path.parent, public=True).write(
@@ -203,7 +204,10 @@ def create_runtime_directories(
 
 
 def link_data_directory(state: Path, modules: tuple[str, ...], endpoints: endpoint.Endpoint) -> None:
-    """Add the symbolic links and files that let operator commands use the state directory as a data directory."""
+    """Make a production host's ``state`` directory look like a data directory of ``keystead up``.
+
+    Adds the symbolic links and files that operator commands expect to find there.
+    """
     if modules != service_names.DEFAULT_MODULES:
         service_names.write_module_list(state, modules)
     state.chmod(0o755)

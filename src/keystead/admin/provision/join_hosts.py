@@ -79,13 +79,13 @@ class HostJoinRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         return [self.member, *self.further]
 
     def build_change(self) -> AddHost:
-        """Return the domain change that adds this host, for a quorum to approve; raises FormatError.
+        """Return the change that adds this host to the cryptographic domain, once a quorum approves it.
 
         The change covers the whole join request except the host's address. An attacker who alters the address can only
-        prevent connections, because hosts authenticate each other by their public keys.
+        prevent connections, because hosts authenticate each other by their public keys. Raises FormatError.
         """
         if [f"{self.host.name}-{entry}" for entry in self.host.modules] != [entry.name for entry in self.members]:
-            raise FormatError("its two lists of security modules have different names")
+            raise FormatError("the module names in the join request's fields 'host' and 'members' do not match")
         unsorted_operators = [
             Operator.from_public_key(
                 format_operator_name(self.host.name, service),
@@ -121,7 +121,10 @@ class JoinReport(msgspec.Struct, frozen=True):
 
 
 def format_operator_name(host: str, service: str) -> str:
-    """Return a service's operator name in the domain. The link service has the name of its host."""
+    """Return the name under which the domain lists a service's signing key: ``HOST-SERVICE``.
+
+    For the ``link`` service, the name is just ``HOST``.
+    """
     return host if service == service_names.LINK else f"{host}-{service}"
 
 
@@ -177,8 +180,8 @@ def write_invitation(root: Path, address: str | None, output: Path, *, as_json: 
     link = read_domain(DomainDocumentLocation(data=data)).state.find_operator(derive_operator_id(key))
     if link is None:
         raise ForbiddenError(
-            "the domain does not list the link service of this host",
-            "have a quorum add it: "
+            "the domain does not list the key with which this host connects to other hosts",
+            "request a quorum's approval for the key by running: "
             f"keystead domain request add-operator NAME {data / _LINK_PUBLIC_KEY_FILE} --permission link",
         )
     this_host = PeerHost(link.name, address, [name for name in configuration.offers if name.startswith(_MODULE_PREFIX)])
@@ -210,7 +213,10 @@ def write_invitation(root: Path, address: str | None, output: Path, *, as_json: 
 
 
 def _suggest_join_options(root: Path) -> Iterator[str]:
-    """Yield ``join`` options that make a new host serve clients like this one. Placeholders are uppercase."""
+    """Yield the ``keystead join`` options that give a new host the same client-facing settings as this host.
+
+    Placeholders are uppercase.
+    """
     yield from ("--start", "--name", "NAME", "--address", f"HOST:{production.LINK_PORT}")
     file = resolve_in_root(root, production.CONFIGURATION_DIRECTORY) / f"{service_names.CRYPTOGRAPHY}.toml"
     front_end = load(file, schema.CryptographyConfiguration) if file.exists() else None
@@ -234,7 +240,9 @@ def accept_join_request(root: Path, application: Path, expected_fingerprint: str
     _check_fingerprint(application, fingerprint, expected_fingerprint)
     installation, _ = _read_link_configuration(root)
     if installation.domain != applicant.domain:
-        raise ForbiddenError(f"{application} is for another domain", "check the name of the file")
+        raise ForbiddenError(
+            f"the join request in {application} is for another domain", "check that you specified the right file"
+        )
     service_config.parse_tcp_address(applicant.host.address)
     hosts = [*(entry for entry in _read_other_hosts(root) if entry.name != applicant.host.name), applicant.host]
     _write_other_hosts(root, hosts)

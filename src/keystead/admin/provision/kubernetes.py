@@ -39,7 +39,8 @@ def build_objects(
     """Return a Kubernetes list of Secrets and ConfigMaps with the files of a data directory.
 
     ``certificates`` maps Secret names to the TLS certificate and key of a client-facing service; the operator creates
-    any that are missing. Raises NotFoundError for restored data that does not come from these pods.
+    any that are missing. Raises NotFoundError if the directory lacks a pod's host key, as when it was restored from a
+    backup of another kind of deployment.
     """
     # A domain created by version 0.2 has no host key for the second authentication service's pod, so it runs only the
     # first.
@@ -53,7 +54,7 @@ def build_objects(
     if missing := [host for service, host in hosts.items() if not _has_link_key(incoming, service)]:
         raise NotFoundError(
             f"{incoming} has no key for the link service of {', '.join(missing)}",
-            "restore a backup taken by the chart, and give the options with which its domain was created",
+            "restore a backup of a Helm deployment, and use the same options as for the original 'keystead init'",
         )
     configurations = pods.build_configurations(settings, authentication)
     texts = {f"{name}.toml": toml_io.dump(content) for name, content in configurations.items()}

@@ -49,9 +49,10 @@ _RESERVED_NAMES: Final = {service_names.FIRST_HUMAN_OPERATOR_NAME, *DOMAIN_PERMI
 
 @contextmanager
 def lock_host(options: HostOptions) -> Iterator[DataDirectory]:
-    """Lock a host against other commands, and yield the temporary data directory from which files are installed.
+    """Take the lock that lets only one setup command run on a host at a time.
 
-    Raises OperatorError for invalid options before anything is created.
+    Yields the staging directory, in which the caller prepares the files to install. Raises OperatorError for invalid
+    options before anything is created.
     """
     _check_options(options)
     for name, server in select_tls_servers(options).items():
@@ -133,7 +134,8 @@ async def _wait_until_healthy(state: Path) -> None:
             await endpoint.wait_until_healthy(endpoints.host, url.port or 0, tls=url.scheme == "https")
     except TimeoutError:
         raise UnreachableError(
-            "the host has started, but keys cannot be used", format_command("status", data=state)
+            "the host has started, but its health check did not pass in time, so keys cannot be used",
+            f"to find the cause, run {format_command('status', data=state)}",
         ) from None
 
 
@@ -201,7 +203,7 @@ def _check_options(options: HostOptions) -> None:
         service_config.parse_tcp_address(options.address)
         if not options.name:
             raise UsageError(
-                "a host needs a name before other hosts can connect to it", "give --name, or omit --address"
+                "a host needs a name before other hosts can connect to it", "specify --name, or omit --address"
             )
     if options.name and not is_available_name(options.name):
         raise UsageError(f"{options.name!r} is not a valid host name", "use a short lowercase name, such as host-a")
@@ -245,12 +247,16 @@ def _check_identity_certificate(options: HostOptions) -> None:
 def _check_tls_server(name: str, server: TlsServerSettings, options: HostOptions) -> None:
     """Raise OperatorError if a service would share the front end's port or TLS key, or has unusable TLS files."""
     if server.port == options.port:
-        raise UsageError(f"the front end uses port {server.port}", f"choose another port with --{name}-port")
+        raise UsageError(
+            f"the {name} service cannot use port {server.port}, because the front end uses it",
+            f"choose another port with --{name}-port",
+        )
     if server.tls_cert is not None and server.tls_key is not None:
         if server.tls_key == options.tls_key:
             raise UsageError(
-                f"with the front end's TLS key, a compromised front end could impersonate the service {name}",
-                f"give a certificate with another key, or omit --{name}-tls-cert for a self-signed one",
+                f"the {name} service must not share the front end's TLS key: "
+                "a compromised front end could impersonate the service",
+                f"specify a certificate with another key, or omit --{name}-tls-cert for a self-signed one",
             )
         _check_certificate_files(server.tls_cert, server.tls_key, options.root)
 
@@ -292,16 +298,19 @@ def _require_no_other_installation(root: Path) -> None:
             if is_ours and (path.is_file() or any(path.iterdir())):
                 raise ForbiddenError(
                     f"{path} belongs to another installation, whose {data_directory.INSTALLATION_FILE} is missing",
-                    "restore that file from a backup, or move the others away",
+                    f"restore the missing file from a backup, or move {path} and the other old files elsewhere",
                 )
 
 
 def install_host(incoming: DataDirectory, options: HostOptions) -> ProvisionedHost:
-    """Move all files to their locations and write the configuration. Can be repeated after an interruption."""
+    """Move the staged files from ``incoming`` to each service's production directory, and write the configuration.
+
+    Safe to repeat after an interruption.
+    """
     if (objects := incoming.path / data_directory.OBJECT_STORE_DIRECTORY).exists():
         raise ForbiddenError(
-            f"the objects in {objects} would be lost, since their object store runs only under keystead up",
-            "copy them as docs/how-to/store-objects.md says, and move that directory away",
+            f"the objects in {objects} would be lost, because only 'keystead up' runs the embedded object store",
+            f"copy the objects to another store (see docs/how-to/store-objects.md), then move {objects} elsewhere",
         )
     if options.object_store is not None:
         storage_setup.install_object_store_credentials(options.object_store, incoming.path, options.state_directory)
@@ -321,7 +330,8 @@ def _finalize_installation(incoming: DataDirectory, options: HostOptions) -> Ins
     up.resolve_immutable_setting("account", options.account_id, installation.account_id, "")
     if incoming.list_additional_regions():
         raise ForbiddenError(
-            f"{incoming.path} has several regions, but a production host serves only one", "use it with keystead up"
+            f"the data in {incoming.path} covers several regions, but a production host serves only one",
+            "run 'keystead up' on this data directory instead",
         )
     if options.has_own_database and installation.repository in {None, options.database}:  # the latter if the host joins
         database_setup.set_up_server(
@@ -368,7 +378,10 @@ def choose_identity_certificate(options: HostOptions) -> production.IdentityServ
 def _prepare_hsm_devices(
     installation: Installation, modules: tuple[str, ...], incoming: Path, options: HostOptions
 ) -> dict[str, schema.HardwareSecurityModule]:
-    """Return each module's hardware security module, and give each device service its PIN and the domain ID."""
+    """Return the HSM settings of each security module.
+
+    Also writes the HSM's PIN and the domain ID into the directory of the service that accesses that HSM.
+    """
     devices = {}
     for name in modules:
         directories = (
@@ -386,7 +399,7 @@ def _prepare_hsm_devices(
             disk.write(production.HSM_SERVICE_DOMAIN_ID_FILE, installation.domain.encode())
     if devices and not DEPLOYMENT_TARGETS[options.layout].allows_host_libraries:
         raise ForbiddenError(
-            f"{', '.join(devices)} has a hardware security module, whose library is not in the container images",
+            f"the container images do not include the HSM library needed by {', '.join(devices)}",
             "choose --layout systemd",
         )
     return devices
@@ -413,7 +426,9 @@ def _switch_database(incoming: DataDirectory, installation: Installation, option
             sqlite.upgrade(source)
             DEPLOYMENT_TARGETS[options.layout].move_database(source, url)
     except RepositoryUnavailable as error:
-        raise OperatorError(f"cannot use the database: {error}", "check it, and run the command again") from None
+        raise OperatorError(
+            f"cannot use the database: {error}", "check the database's URL and credentials, and run the command again"
+        ) from None
     updated = msgspec.structs.replace(installation, repository=options.database)
     incoming.replace_installation_record(updated)
     for path in incoming.path.glob(f"{data_directory.SQLITE_FILE}*"):
@@ -442,7 +457,7 @@ def _was_repository_moved(
 
 
 def write_database_password(incoming: Path, source: Path, services: Iterable[str]) -> None:
-    """Give each of these services a PostgreSQL password file."""
+    """Write a PostgreSQL password file into the directory of each service in ``services``."""
     content = build_password_file(source)
     for service in services:
         HostDisk(incoming / service).write(production.PASSWORD_FILE, content)

@@ -23,7 +23,10 @@ from keystead.primitives.randomness import SystemRandomness
 
 
 def write_private_file(root: Path, service: str, name: str, content: bytes) -> None:
-    """Write a file into a service's directory. The service may be running, and could plant symbolic links there."""
+    """Write a file into a service's directory, without following symbolic links there.
+
+    The service may be running, and could plant a link to redirect the write.
+    """
     directory, state = production.describe_state_directory(service), resolve_in_root(root, production.STATE_DIRECTORY)
     owner = production.read_unix_accounts(root).look_up_ids(directory.user, directory.group)
     with (
@@ -49,7 +52,10 @@ def ensure_operator_key(root: Path, service: str) -> OperatorPublicKey:
         try:
             key = OperatorKey.load(files.read_service_file(path))
         except FormatError as error:
-            raise ForbiddenError(f"{path} is not an operator key: {error}", "remove it to get a new one") from None
+            raise ForbiddenError(
+                f"{path} is not an operator key: {error}",
+                "remove the file, and run the command again to generate a new key",
+            ) from None
     else:
         key = OperatorKey.generate(SystemRandomness(), service)
         write_private_file(root, service, path.name, key.dump())
@@ -68,7 +74,7 @@ def ensure_identity_certificate(root: Path, names: tuple[str, ...]) -> None:
 
 
 def ensure_tls_server_certificate(root: Path, service: str, names: tuple[str, ...]) -> None:
-    """Publish a TLS server's self-signed certificate, and first create one if its directory has none."""
+    """Create a service's self-signed TLS certificate if it has none, and copy it to a world-readable location."""
     path = resolve_in_root(root, production.STATE_DIRECTORY / service / TLS_CERTIFICATE_FILE)
     if not path.exists():
         certificate, key = create_self_signed(names, HostClock().now())

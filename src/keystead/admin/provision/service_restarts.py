@@ -37,14 +37,17 @@ def require_ready(dependents: Sequence[str]) -> None:
         health = _read_health(service_name)
         if not health.ready:
             raise ForbiddenError(
-                f"{systemd_units.format_unit_name(service_name)} would have to restart, but is not ready: "
-                f"{health.problem}",
-                f"repair it first; see {format_command('status')}",
+                f"{systemd_units.format_unit_name(service_name)} must be restarted to use the new service, "
+                f"but is not ready: {health.problem}",
+                f"run {format_command('status')}, fix the problems that it reports, and try again",
             )
 
 
 def start_service(service: str, dependents: Sequence[str]) -> None:
-    """Restart the dependent services one at a time, then start the new service; raises OperatorError."""
+    """Start a newly added service; raises OperatorError.
+
+    The existing services that will use it (``dependents``) are restarted first, one at a time.
+    """
     for service_name in dependents:
         _restart_and_wait(service_name, must_be_ready=True)
     _restart_and_wait(service, must_be_ready=False)  # it may wait for the quorum's approval

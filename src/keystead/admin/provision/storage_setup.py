@@ -36,21 +36,24 @@ def check_object_store(store: ObjectStoreAccess) -> None:
     """Raise OperatorError if the storage service could not use this object store."""
     parts = urlsplit(store.url)
     if parts.scheme not in {"http", "https"} or not parts.hostname:
-        raise UsageError(f"{store.url} is not the URL of an object store", "write one such as https://s3.example")
+        raise UsageError(f"{store.url} is not the URL of an object store", "specify a URL such as https://s3.example")
     object_store.require_packages()
     _read_credentials_file(store)
 
 
 def install_object_store_credentials(store: ObjectStoreAccess, incoming: Path, state: Path) -> None:
-    """Give the storage service its access key; raises ForbiddenError if the service has no key in the domain."""
+    """Write the object store's access key into the storage service's directory.
+
+    Raises ForbiddenError if the domain was created without a storage service.
+    """
     directories = (
         incoming / service_names.STORAGE,
         state / service_names.STORAGE,
     )  # an interrupted command may have moved it
     if not any((directory / service_names.OPERATOR_KEY_FILE).exists() for directory in directories):
         raise ForbiddenError(
-            "the existing domain in this data directory does not list the storage service",
-            "omit --object-store, and add the service later: docs/how-to/store-objects.md",
+            "the existing domain in this data directory was created without a storage service",
+            "omit --object-store, and add the service later; see docs/how-to/store-objects.md",
         )
     HostDisk(directories[0]).write(production.OBJECT_STORE_CREDENTIALS_FILE, _read_credentials_file(store))
 

@@ -33,7 +33,7 @@ _SYSTEMD_RUNTIME_DIRECTORY: Final = Path("/run/systemd/system")
 
 
 def render_units() -> dict[str, str]:
-    """Return the text of each unit, adapted to this program's location, by file name."""
+    """Map each systemd unit's file name to its text, with the paths adjusted to where Keystead is installed."""
     directory = _WHEEL_UNIT_DIRECTORY if _WHEEL_UNIT_DIRECTORY.is_dir() else _CHECKOUT_UNIT_DIRECTORY
     program = f"{Path(sys.prefix)}/"
     return {
@@ -52,8 +52,8 @@ def install_units() -> None:
     program = Path(sys.prefix)
     if any(program.is_relative_to(directory) for directory in _SANDBOX_HIDDEN_DIRECTORIES):
         raise ForbiddenError(
-            f"systemd units cannot access a program in {program}",
-            "install it with deploy/systemd/install, and run that one",
+            f"Keystead is installed in {program}, which sandboxed systemd units cannot access",
+            "install Keystead with deploy/systemd/install, and repeat the command with the installed copy",
         )
     create_users()
     for name, text in render_units().items():
@@ -78,7 +78,7 @@ def write_public_file(path: Path, text: str) -> None:
 
 
 def reload_systemd() -> None:
-    """Make systemd reload its unit files, if it runs this host."""
+    """Run ``systemctl daemon-reload``, unless systemd is not running."""
     if _SYSTEMD_RUNTIME_DIRECTORY.is_dir():
         run_command("systemctl", "daemon-reload")
 
@@ -89,7 +89,10 @@ def format_unit_name(service: str) -> str:
 
 
 def list_host_units(modules: Iterable[str], *, devices: bool) -> list[str]:
-    """Return the units that start a whole host: the target, plus any further modules and their device services."""
+    """Return the systemd units to start on a host: ``keystead.target``, and each module beyond the default two.
+
+    If ``devices`` is true, the HSM service of each additional module is included.
+    """
     further = [format_unit_name(name) for name in modules if name not in service_names.DEFAULT_MODULES]
     return [TARGET_UNIT, *further, *([unit.replace("module", "device") for unit in further] if devices else [])]
 
@@ -105,9 +108,12 @@ def run_command(*command: str) -> str:
         result = subprocess.run(command, capture_output=True, text=True, check=False)  # noqa: S603 - no shell
     except FileNotFoundError:
         raise NotFoundError(
-            f"there is no {command[0]} command on this host", "choose another --layout on a host without systemd"
+            f"there is no {command[0]} command on this host",
+            "if this host does not use systemd, choose another --layout",
         ) from None
     if result.returncode:
         last = result.stderr.strip().rpartition("\n")[2]
-        raise OperatorError(f"{' '.join(command)} failed: {last}", "fix that, and run the command again")
+        raise OperatorError(
+            f"{' '.join(command)} failed: {last}", "fix the cause of this error, and run the keystead command again"
+        )
     return result.stdout

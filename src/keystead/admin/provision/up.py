@@ -94,7 +94,8 @@ def _bind_storage_ports(
 ) -> StoragePlan | None:
     """Return the ports of the storage service, if it is enabled; raises OperatorError.
 
-    Its listening socket is added to ``listeners``, so that it stays open as long as the others.
+    The service's listening socket is added to ``listeners``, which keeps the socket open until the caller closes the
+    stack.
     """
     if options.storage_port is None:
         return None
@@ -230,17 +231,20 @@ def choose_certificate_names(server: TlsServerSettings, host: str, front_end_nam
 def _read_hsm_configurations(
     directory: DataDirectory, files: Sequence[Path]
 ) -> tuple[schema.HardwareSecurityModule, ...]:
-    """Return the hardware security modules for a first start; raises OperatorError if existing modules have none."""
+    """Read the HSM settings for a first start from the ``--device`` files.
+
+    Raises OperatorError if the data directory was already set up without HSMs.
+    """
     if len(files) == 1:
         raise UsageError(
-            "at least two security modules are needed, each with a hardware security module", "repeat --device for each"
+            "at least two security modules are needed, and each needs an HSM", "specify --device once per module"
         )
     if files and directory.read_installation() is not None:
         modules = [directory.path / name for name in service_names.read_module_list(directory.path)]
         if all(service_names.detect_root_secret_storage(module) != "pkcs11" for module in modules):
             raise ForbiddenError(
                 "this data directory was created without hardware security modules",
-                "omit --device, and add modules that have one: keystead module add --device",
+                "omit --device, then add HSM-backed modules with 'keystead module add --device'",
             )
     return tuple(map(service_names.read_hsm_configuration, files))
 
@@ -269,8 +273,8 @@ def _choose_databases(directory: DataDirectory, regions: Sequence[str], options:
     for region, installation in installations.items():
         if installation is not None and requested.get(region) not in (None, installation.repository):
             raise ForbiddenError(
-                f"the keys of {region} are stored in a different database",
-                "move them there with keystead repository move",
+                f"the keys of {region} are not stored in the database that you specified",
+                "first move the keys to that database with 'keystead repository move'",
             )
     created = {region: requested.get(region) for region, installation in installations.items() if installation is None}
     existing = [installation.repository for installation in installations.values() if installation is not None]
@@ -316,9 +320,10 @@ def read_certificate_names(certificate: Path) -> tuple[str, ...]:
 
 
 def _check_files(options: UpOptions) -> None:
-    """Check the files that services read later, where errors would only reach logs; raises OperatorError.
+    """Validate the files that the services will read; raises OperatorError.
 
-    The Python modules that read these files are imported only when needed.
+    A service would report a bad file only in its log, so the files are checked here first. The code that parses each
+    file is imported only when needed.
     """
     if options.tls_cert is not None and options.tls_key is not None:
         from keystead.host.listener import ReloadableCertificate  # noqa: PLC0415
@@ -345,14 +350,14 @@ def check_identity_names(names: Sequence[str], *, has_service: bool) -> None:
         raise UsageError("--identity-name needs an identity service", "add --identity")
     for name in names:
         if re.match(HOST_AND_PORT_PATTERN, name) is None:
-            raise UsageError(f"{name!r} is not HOST or HOST:PORT", "write it without https:// and a path")
+            raise UsageError(f"{name!r} is not HOST or HOST:PORT", "do not include https:// or a path")
 
 
 def check_issuer_hosts(hosts: Sequence[str]) -> None:
     """Raise UsageError for an issuer host that is not a valid host name."""
     for host in hosts:
         if re.match(HOST_AND_PORT_PATTERN, host) is None:
-            raise UsageError(f"{host!r} is not a valid host name", "write it without https:// and a path")
+            raise UsageError(f"{host!r} is not a valid host name", "do not include https:// or a path")
 
 
 def check_archives(archives: Sequence[str]) -> None:
@@ -384,7 +389,7 @@ def check_root_secrets_exist(plan: StartupPlan) -> None:
             for module in modules
         ):
             raise NotFoundError(
-                f"no module of {region.region} has its root secret, so its keys cannot be decrypted",
+                f"the keys of {region.region} cannot be decrypted, because every module's root secret is missing",
                 f"copy a module's {service_names.ROOT_SECRET_FILE_PATTERN} files beside its module.sealed in "
                 f"{directory.path}; "
                 "if they are lost, see docs/how-to/disaster-recovery.md",
@@ -398,7 +403,7 @@ def resolve_immutable_setting(name: str, requested: str | None, recorded: str | 
     if requested not in (None, recorded):
         raise ForbiddenError(
             f"this data directory was created for {name} {recorded}",
-            f"omit the option, name {recorded} first, or choose another directory with --data",
+            f"specify {recorded} as the first {name} or specify no {name}, or choose another directory with --data",
         )
     return recorded
 
@@ -414,5 +419,5 @@ def _resolve_optional_file(path: Path | None, kind: str = "PEM") -> Path | None:
 
 def _resolve_file(path: Path, kind: str = "PEM") -> Path:
     if not path.is_file():
-        raise NotFoundError(f"there is no file {path}", f"name a {kind} file")
+        raise NotFoundError(f"there is no file {path}", f"specify the path of a {kind} file")
     return path.absolute()  # not resolved: a renewed certificate may be behind the same link

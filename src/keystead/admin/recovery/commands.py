@@ -122,10 +122,11 @@ def _to_secret(text: str) -> secret.Secret:
 
 
 def select_recovery_member(state: DomainState, name: str | None, former: AbstractSet[ModuleId] = frozenset()) -> Member:
-    """Return the named recovery member, by default the only one, with its member role changed to active.
+    """Find the offline recovery module (the recovery member), and return a copy of its entry marked as active.
 
-    Partway through a recovery, the recovery member may already be the domain's only active member. It is then
-    recognized by its ID in ``former``, the recovery members of earlier domain versions. Raises OperatorError.
+    ``name`` may be None if there is only one. Partway through a recovery, this module may already be the domain's only
+    active member. To recognize it in that case, pass the IDs of earlier recovery members as ``former``. Raises
+    OperatorError.
     """
     candidates = frozenset(member.id for member in state.members if member.role is MemberRole.RECOVERY)
     candidates = candidates or (state.active_member_ids if state.active_member_ids <= former else frozenset())
@@ -159,7 +160,7 @@ def create_modules(data: Path, state: DomainState) -> list[Member]:
 
 
 def _load_or_create_module(directory: Path) -> Member:
-    """Return the module in a directory as a member, creating the module if the directory does not exist."""
+    """Load the security module stored in ``directory``, or create one there; return its ``Member`` record."""
     disk, randomness = system.HostDisk(directory), SystemRandomness()
     identity = store.open_state_store(root_slot.FileRootSecretStorage(disk, randomness), disk, randomness).identity
     return Member.from_public_keys(directory.name, identity.signing.public, identity.sealing.public, identity.slot)
@@ -179,7 +180,7 @@ def list_modules_added_by_recovery(data: Path, state: DomainState, approved: App
     for name in names:
         if not (data / name / module_file.FILE_NAME).is_file():
             raise NotFoundError(
-                f"there is no {name} in {data}", "specify the data directory on which keystead recovery begin ran"
+                f"there is no {name} in {data}", "specify the same data directory as for 'keystead recovery begin'"
             )
     return names
 
@@ -201,9 +202,9 @@ def create_recovery_member(
 def write_proposed_sealing_key(
     medium: RecoveryMemberFiles, source: DomainDocumentLocation, output: Path, *, as_json: bool
 ) -> int:
-    """Write the public key that the recovery member proposes as its next sealing key to a file.
+    """Export the offline recovery module's next public key to the file ``output``.
 
-    A member receives domain keys with its sealing key. ``keystead domain request renew-holder`` reads the file.
+    Future domain keys will be encrypted with this key. ``keystead domain request renew-holder`` reads the file.
     """
     with _open_recovery_member(medium, read_domain(source)) as member:
         _write_response(output, member.propose_sealing_key(), ("renew-holder", f"file:{output}"), as_json=as_json)
@@ -213,7 +214,10 @@ def write_proposed_sealing_key(
 def write_destruction_confirmation(
     medium: RecoveryMemberFiles, source: DomainDocumentLocation, output: Path, *, as_json: bool
 ) -> int:
-    """Destroy the member's old private keys for receiving domain keys, and write its signed confirmation to a file."""
+    """Destroy the offline recovery module's old sealing keys, and write a signed confirmation to ``output``.
+
+    Sealing keys are the private keys with which a module decrypts domain keys.
+    """
     with _open_recovery_member(medium, read_domain(source)) as member:
         _write_response(
             output, member.confirm_sealing_key_destruction(), ("record-destruction", f"file:{output}"), as_json=as_json
@@ -242,7 +246,10 @@ def begin_recovery(data: Path, name: str | None, options: RequestOptions) -> int
 
 
 def finish_recovery(data: Path, approved: Path, medium: RecoveryMemberFiles, *, as_json: bool) -> int:
-    """Install an approved recovery step on the recovery member. The last step lets the new modules join."""
+    """Apply an approved recovery request, using the offline recovery module.
+
+    A recovery can take several requests. The last request adds the new modules to the domain.
+    """
     request, domain = files.read_approved_request(approved), read_domain(DomainDocumentLocation(data=data))
     names = list_modules_added_by_recovery(data.resolve(), domain.state, request)
     documents = DomainDocuments(system.HostDisk(data.resolve() / data_directory.DOMAIN_DIRECTORY, public=True))
@@ -272,7 +279,7 @@ def _harden_process() -> None:
 
 @contextmanager
 def _open_recovery_member(medium: RecoveryMemberFiles, domain: DomainDirectory) -> Iterator[RecoveryMember]:
-    """Open the recovery member, and convert its Refusal exceptions to OperatorError."""
+    """Load the offline recovery module from its files, and yield it. A Refusal is re-raised as OperatorError."""
     _harden_process()
     with open_member(
         medium.directory, domain, select_passphrase(medium.directory, read_passphrases(medium.passphrase_file))
@@ -282,7 +289,8 @@ def _open_recovery_member(medium: RecoveryMemberFiles, domain: DomainDirectory) 
         except Refusal as refusal:
             raise ForbiddenError(
                 f"the recovery member rejected the request: {refusal}",
-                "compare keystead domain show and keystead domain history",
+                "check the domain's current state with 'keystead domain show', "
+                "and its recent changes with 'keystead domain history'",
             ) from None
 
 
@@ -297,7 +305,7 @@ def _lock_data_directory(data: Path) -> IO[bytes]:
 
 
 def _write_response(output: Path, response: Response, request: Sequence[str], *, as_json: bool) -> None:
-    """Write the member's response to a file, in the format that modules use on sockets."""
+    """Write a response from the offline recovery module to a file, encoded as it would be on a module's socket."""
     files.write_output(output, encode_reply(UNSOLICITED_CALL_NUMBER, response))
     if as_json:
         fingerprint = {"fingerprint": response.fingerprint} if isinstance(response, PublicIdentity) else {}

@@ -29,7 +29,7 @@ class RecoveryMember:
     """An opened recovery member that has installed the newest domain version."""
 
     def __init__(self, state_store: store.StateStore, membership: Membership) -> None:
-        """Wrap an opened state store. Use ``open_member`` or ``create_member`` instead of calling this directly."""
+        """Wrap an opened state store. Use ``load_offline_module`` or ``create_offline_module`` instead of this."""
         self._state_store = state_store
         self._membership = membership
 
@@ -42,7 +42,10 @@ class RecoveryMember:
         )
 
     def propose_sealing_key(self) -> ProposedSealingKeyResponse:
-        """Return the member's next public key for receiving domain keys; raises Refusal if it is not in the domain."""
+        """Return the public key with which future domain keys should be encrypted for this member.
+
+        Raises Refusal if this member does not belong to the domain.
+        """
         return ProposedSealingKeyResponse(self._membership.propose_sealing_key(b""))
 
     def confirm_sealing_key_destruction(self) -> SealingKeyDestructionResponse:
@@ -50,10 +53,10 @@ class RecoveryMember:
         return SealingKeyDestructionResponse(self._membership.attest_sealing_key_destruction())
 
     def install_request(self, approved: ApprovedRequest, documents: DomainDocuments) -> int:
-        """Install an approved request on this member alone, publish the documents, and return the new version.
+        """Apply an approved domain change on this member alone, and return the new domain version.
 
-        Each step is durable, so the same request can be resumed after an interruption. If this raises Refusal, nothing
-        was published.
+        The resulting domain token is published to ``documents``. Each step is durable, so the same request can be
+        resumed after an interruption. If this raises Refusal, nothing was published.
         """
         now, version = HostClock().now(), self._membership.installed_domain.state.version + 1
         token = documents.installing_token
@@ -61,14 +64,17 @@ class RecoveryMember:
             token = self._membership.build_next_token(change_request.APPROVED_REQUEST_CODEC.encode(approved), now)
             documents.publish_pending_token(token)
         elif BODY_CODEC.decode(CODEC.decode(token).body).approved != approved:
-            raise PromiseBroken("it has already promised to install a different request, which must be finished first")
+            raise PromiseBroken("a different recovery request is still in progress, and must be finished first")
         promise = self._membership.promise_to_install(token, None, now)
         documents.publish_installed_token(version, token, {self._state_store.identity.id: promise})
         self._membership.install_token(token, (promise,), b"", now)
         return version
 
     def catch_up(self, domain: DomainDirectory) -> None:
-        """Install all newer domain versions; raises OperatorError if they do not continue the member's history."""
+        """Apply all domain changes that were made while this member was offline.
+
+        Raises OperatorError if ``domain`` conflicts with, or is older than, what this member has already applied.
+        """
         try:
             self._membership.adopt_genesis(domain.genesis)
             for predecessor, successor in domain.iter_verified_tokens():
@@ -77,18 +83,18 @@ class RecoveryMember:
                     self._membership.install_token(successor.encoded, promises, b"", HostClock().now())
         except OfferMissing:
             raise ForbiddenError(
-                "this is an older copy of the recovery member, whose key has been renewed since",
-                "use the medium with the renewed key",
+                "these recovery files are an older copy: their key was replaced after the copy was made",
+                "use the copy on which you last ran 'keystead recovery offer'",
             ) from None
         except Refusal as refusal:
             raise ForbiddenError(
-                f"the recovery member cannot install the domain's documents: {refusal}",
-                "copy the domain directory again",
+                f"the recovery member cannot apply the changes in the domain directory: {refusal}",
+                "get a fresh copy of the domain directory from a Keystead host",
             ) from None
         if self._membership.installed_domain.hash != domain.hash:
             raise ForbiddenError(
-                "the recovery member has seen newer documents of the domain than these",
-                "use the newest domain documents",
+                "the domain directory is older than the domain version that the recovery member has already seen",
+                "use an up-to-date copy of the domain directory",
             )
 
     def close(self) -> None:
@@ -100,7 +106,10 @@ class RecoveryMember:
 
 @contextmanager
 def create_member(medium: Path, domain: DomainDirectory, passphrase: Secret) -> Iterator[RecoveryMember]:
-    """Create a recovery member in the empty directory ``medium``, or open the one in it; raises OperatorError."""
+    """Create an offline recovery module in an empty directory, and yield it; raises OperatorError.
+
+    ``medium`` is the directory. If it already contains a recovery module, that module is loaded instead.
+    """
     if (
         medium.exists()
         and not (medium / module_file.FILE_NAME).is_file()
@@ -112,7 +121,7 @@ def create_member(medium: Path, domain: DomainDirectory, passphrase: Secret) -> 
 
 
 def select_passphrase(medium: Path, passphrases: Sequence[Secret]) -> Secret:
-    """Return the candidate passphrase that decrypts the recovery member, or the first one if none does."""
+    """Return the passphrase that decrypts the root secret stored in ``medium``, or the first one if none does."""
     first, *others = passphrases
     for other in others:
         with suppress(OperatorError):
@@ -128,10 +137,11 @@ def select_passphrase(medium: Path, passphrases: Sequence[Secret]) -> Secret:
 
 @contextmanager
 def open_member(medium: Path, domain: DomainDirectory, passphrase: Secret) -> Iterator[RecoveryMember]:
-    """Open the recovery member in the directory ``medium``; raises OperatorError."""
+    """Load the offline recovery module whose files are in ``medium``, and yield it; raises OperatorError."""
     if not (medium / module_file.FILE_NAME).is_file():
         raise NotFoundError(
-            f"there is no recovery member in {medium}", "specify the directory that keystead recovery make created"
+            f"{medium} does not contain the files of a recovery member",
+            "specify the directory that you created with 'keystead recovery make'",
         )
     with _load_member(medium, domain, passphrase) as member:
         yield member

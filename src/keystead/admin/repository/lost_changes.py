@@ -54,7 +54,10 @@ def describe_losses(losses: LossSummary) -> str:
 
 
 async def find_loss_problems(database: Database, data: Path) -> list[Problem]:
-    """Return the problem for ``keystead status`` if changes are missing; raises RepositoryError."""
+    """Return a ``Problem`` for ``keystead status`` to show if the database has lost committed changes to keys.
+
+    Raises RepositoryError.
+    """
     losses = await lost_changes.summarize_losses(database) if await has_journal(database) else None
     if losses is None:
         return []
@@ -68,7 +71,7 @@ async def find_loss_problems(database: Database, data: Path) -> list[Problem]:
 
 
 def show_losses(data: Path, *, as_json: bool) -> int:
-    """Print what is missing, and the affected keys; raises OperatorError."""
+    """Print the committed changes that the database has lost, and the affected keys; raises OperatorError."""
     report = _run_on_database(data, partial(_read_report, as_json=as_json))
     if as_json:
         print_json(report)
@@ -97,8 +100,8 @@ def recover_lost_changes(data: Path, copy: Path | None, *, as_json: bool) -> int
         print_lines(f"changes recovered: {recovered}")
     if remaining is not None:
         raise OperatorError(
-            f"changes that cannot be recovered: {remaining.changes}. Their keys have changed since, or earlier changes "
-            "are missing too",
+            f"{remaining.changes} of the changes cannot be recovered, because their keys were modified afterwards "
+            "or because earlier changes are missing too",
             f"list the keys with {format_command('repository', 'losses', data=data)}, and see {LOST_CHANGES_DOCS_PATH}",
         )
     return ExitStatus.DONE
@@ -117,7 +120,9 @@ def accept_loss(data: Path, *, yes: bool, as_json: bool) -> int:
     if not report.changes:
         question = f"No host has reported a loss yet; this also accepts any loss that is still unreported. {question}"
     if not yes and not confirm(question):
-        raise ForbiddenError("the loss was not accepted", "confirm on a terminal, or add --yes")
+        raise ForbiddenError(
+            "giving up the lost changes needs your confirmation", "confirm on a terminal, or add --yes"
+        )
     epoch = _run_on_database(data, lambda database: lost_changes.accept_losses(database, HostClock().now()))
     if as_json:
         print_json({"epoch": epoch, "accepted": report})
@@ -131,7 +136,7 @@ def accept_loss(data: Path, *, yes: bool, as_json: bool) -> int:
 
 
 async def _read_report(database: Database, *, as_json: bool) -> LossReport:
-    """Return the loss report, and print it unless the output is JSON."""
+    """Summarize the changes that the database has lost, and print the summary unless the output is JSON."""
     losses = await lost_changes.summarize_losses(database)
     keys = tuple(sorted(await lost_changes.count_changes_by_key(database)))
     if not as_json:

@@ -17,7 +17,7 @@ from keystead.persistence import copying, engine, sqlite
 def move_repository(url: str, data: Path, *, as_json: bool) -> int:
     """Copy all keys to an empty PostgreSQL database, and switch to it; raises OperatorError.
 
-    The installation record is updated last, so an interrupted move changes nothing.
+    The switch is the last step, so Keystead keeps using the SQLite file if the move is interrupted.
     """
     check_database_url(url)
     directory = DataDirectory(data.resolve())

@@ -57,9 +57,11 @@ def find_problems(
     """Yield the problems of this host, most urgent first.
 
     ``components`` is the front end's health check by component; it is empty if the front end did not respond.
-    ``domain`` is None if the coordinator did not respond. ``isolation`` shows whether ``keystead up`` runs the
-    services. ``running`` lists the modules, and ``FRONT_END_OR_COORDINATOR_RUNNING``, that accept connections: if those
-    do not respond, they are slow rather than stopped.
+    ``domain`` is None if the coordinator did not respond. ``isolation`` equals ``SHARED_UNIX_USER_MODE`` if ``keystead
+    up`` runs the services.
+
+    ``running`` lists the modules that accept connections. It also contains ``FRONT_END_OR_COORDINATOR_RUNNING`` if
+    either of those two does. A service that accepts connections but does not respond is slow rather than stopped.
     """
     has_supervisor = isolation == SINGLE_USER_ISOLATION
     if not components and domain is None and FRONT_END_OR_COORDINATOR_RUNNING in running:
@@ -128,9 +130,10 @@ def find_rotation_problems(rotation: RotationStatus | None, data: Path) -> Itera
 
 
 def find_unit_problems(reports: Mapping[str, MonitoringReport | None], slow: Collection[str] = ()) -> Iterator[Problem]:
-    """Yield the problems of systemd services that neither the front end nor the coordinator reports on.
+    """Yield a problem for each systemd service in ``reports`` that is down, slow or not ready.
 
-    ``slow`` lists the services that accept connections but sent no report.
+    This covers the services that the front end and the coordinator do not monitor. ``slow`` lists the services that
+    accept connections but sent no report.
     """
     for service, report in reports.items():
         unit = systemd_units.format_unit_name(service)
@@ -144,7 +147,7 @@ def find_unit_problems(reports: Mapping[str, MonitoringReport | None], slow: Col
 
 
 def describe_database_problem(error: RepositoryError) -> Problem:
-    """Return the problem of a database that rejects new connections while existing ones still work."""
+    """Return the ``Problem`` to show when the database rejects new connections while existing ones still work."""
     return Problem(
         f"new connections to the database fail: {error}",
         f"if its password has changed: {format_command('host', 'password', 'FILE')} (docs/how-to/postgresql.md)",

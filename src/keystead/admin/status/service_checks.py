@@ -24,14 +24,14 @@ _CONNECT_TIMEOUT_SECONDS: Final = 1.0
 
 
 def is_systemd_host() -> bool:
-    """Return whether systemd runs the host whose data directory is the working directory."""
+    """Return whether the working directory is the data directory of a systemd installation."""
     return Path.cwd() == production.STATE_DIRECTORY and systemd_units.are_units_installed()
 
 
 async def check_systemd_services() -> tuple[list[Problem], list[str]]:
-    """Return problems and warnings for the optional services, if systemd runs the host in the working directory.
+    """Return problems and warnings for the optional services of a systemd installation.
 
-    Containers are skipped, because they have configuration files for services that were never meant to run.
+    Other installations are skipped: containers have configuration files for services that were never meant to run.
     """
     if not is_systemd_host():
         return [], []

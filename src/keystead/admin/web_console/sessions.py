@@ -37,7 +37,10 @@ class SessionStore:
         self._link_digest = self._issue_link()
 
     def open_session(self, secret: str) -> str:
-        """Exchange the newest link's secret for a session token; raises ServiceError for any other secret."""
+        """Exchange the secret in a login link for a session token.
+
+        Only the most recently printed login link is valid. Any other secret raises ServiceError.
+        """
         link = _hash_secret(secret)
         with self._lock:
             if link != self._link_digest:
@@ -58,7 +61,10 @@ class SessionStore:
         """Raise ServiceError unless the token belongs to an unexpired session."""
         session = self._sessions.get(_hash_secret(token))
         if session is None or session.expires_at <= self._clock.now():
-            raise ServiceError(NO_SESSION_ERROR_CODE, "This tab has no session, or it has ended. Open a new link.")
+            raise ServiceError(
+                NO_SESSION_ERROR_CODE,
+                "You are not signed in. Open the newest link that 'keystead console' printed in your terminal.",
+            )
 
     def _issue_link(self) -> bytes:
         secret = self._generate_secret()

@@ -80,7 +80,7 @@ def _check_url(url: str) -> None:
 
 
 async def run_checks(store: ObjectStore) -> StoreReport:
-    """Open a client for the object store and run all checks; raises OperatorError if it cannot be checked."""
+    """Connect to the object store and run all checks; raises OperatorError if the store is not accessible."""
     await store.start()
     try:
         await _require_access(store)
