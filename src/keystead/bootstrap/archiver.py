@@ -76,7 +76,7 @@ def open_destinations(configuration: AuditConfiguration) -> tuple[Sequence[Archi
     """Return the configured archives and log collectors; raises OperatorError."""
     if not configuration.destinations:
         raise UsageError(
-            "the configuration field destinations is empty",
+            "the configuration field 'destinations' is empty",
             f"specify an archive or a log collector; {_DOCUMENTATION_HINT}",
         )
     collectors = [destination for destination in configuration.destinations if destination.startswith(_SYSLOG_SCHEME)]

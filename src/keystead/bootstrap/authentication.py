@@ -76,7 +76,10 @@ async def _serve(
     trail: IdentityAuditTrail,
     process_number: int,
 ) -> None:
-    """Fetch the identity store from another host if this host is new, then serve as worker ``process_number``."""
+    """Run one worker process of the authentication service.
+
+    On a new host, the identity store is first fetched from another host.
+    """
     log = ServiceLog("authentication", system.HostClock())
     first_domain = domains[Region(configuration.regions[0].region)]
     if configuration.register:
@@ -260,7 +263,10 @@ class _AuthenticationProcess:
         )
 
     def _create_once_per_host_tasks(self) -> Iterator[Coroutine[object, object, object]]:
-        """Yield the tasks that only one worker per host runs: rotating the identity store's keys, and sharing it."""
+        """Yield the tasks that only one worker per host runs.
+
+        These tasks rotate the identity store's encryption keys, and share the store with other hosts.
+        """
         yield keep_store_keys_current(
             self._credentials,
             self._trail.operator,

@@ -269,7 +269,7 @@ async def _resume_coordinator(
         await coordinator.resume()
     except Refusal as refusal:
         raise OperatorError(
-            f"the stored domain tokens do not form a valid chain from the genesis: {refusal}",
+            f"the domain's version history in the database failed verification: {refusal}",
             "restore the repository from a backup",
         ) from refusal
     return coordinator
@@ -362,7 +362,10 @@ async def _wait_for_end_of_leadership(
     log: ServiceLog,
     tasks: asyncio.TaskGroup,
 ) -> None:
-    """Wait until the process is stopped, the leader lease is lost, or the database has lost domain tokens."""
+    """Wait until the process is stopped, the leader lease is lost, or the database is rolled back.
+
+    A rollback is detected when domain versions that were stored earlier are missing from the database.
+    """
     lease_lost = tasks.create_task(lease.renew_until_lost())
     rolled_back = tasks.create_task(domain_rollback.wait_until_database_rolled_back(coordinator.ledger, lease))
     await asyncio.wait((stopped, lease_lost, rolled_back), return_when=asyncio.FIRST_COMPLETED)

@@ -54,7 +54,7 @@ async def _serve(configuration: DatabaseConfiguration) -> None:
     except FormatError:
         raise OperatorError(
             f"{folders.own / HOST_ANNOUNCEMENT_FILE} is missing or damaged",
-            "remove this host from the domain, and join it again",
+            "remove this host from the domain, then add it back with 'keystead join'",
         ) from None
     network = UnixNetwork(group_may_connect=group_may_connect)
     agent = Agent(own, folders, disk, HostDisk(folders.public, public=True), network, log)
@@ -114,7 +114,10 @@ class _DomainFiles:
         return self._directory.state
 
     def supports_agent_queries(self) -> bool:
-        """Return whether the format level shows that all database agents support queries such as disk usage."""
+        """Return whether every host's database agent is new enough to answer queries, such as for its disk usage.
+
+        This is known from the format level, which is raised only after all hosts have been upgraded.
+        """
         try:
             return (
                 read_format_level(HostDisk(Path(self._configuration.domain_directory)))

@@ -67,10 +67,11 @@ async def _serve(configuration: DeviceConfiguration) -> None:
 
 
 def _load_current_domain(configuration: DeviceConfiguration, cache: list[DomainDirectory]) -> DomainDirectory:
-    """Return the domain's current documents; raises OperatorError or Refusal.
+    """Return the up-to-date, verified history of the domain; raises OperatorError or Refusal.
 
-    The first call verifies them from the genesis and stores them in ``cache``; later calls only refresh them. Loading
-    is lazy because the domain does not exist until the first start of Keystead has created it.
+    The first call verifies every version, starting from the first, and stores the result in ``cache``. Later calls only
+    read new versions. Loading is lazy because the domain does not exist until the first start of Keystead has created
+    it.
     """
     if cache:
         cache[0].refresh()

@@ -322,7 +322,7 @@ class _AuditEventQueryStages:
             }
 
     def update_addresses(self, configuration: schema.CryptographyConfiguration) -> None:
-        """Switch to the event readers in a reloaded configuration."""
+        """After a configuration reload, update the addresses of the services that answer audit event queries."""
         for region in configuration.regions:
             readers = self._readers.get(Region(region.region))
             if readers is not None:

@@ -15,15 +15,19 @@ from keystead.services.authentication.audit_trail import ArchivableIdentityTrail
 
 
 def format_trail_directory_name(operator: OperatorId) -> str:
-    """Return the name of the directory for the audit trail that the service with this operator ID signs."""
+    """Return the directory name for an authentication service's audit trail.
+
+    ``operator`` is the ID of the key with which the service signs the trail.
+    """
     return f"{IAM_AUDIT_TRAIL_DIRECTORY_PREFIX}{operator.hex()}"
 
 
 @contextmanager
 def open_identity_trail(directory: Path, key: OperatorKey, domain_directory: Path) -> Iterator[IdentityAuditTrail]:
-    """Open the authentication service's audit trail, which it signs with its operator key ``key``.
+    """Open the authentication service's audit trail, to be signed with ``key``.
 
-    Each operator key has its own audit trail below ``directory``. The format level is read from ``domain_directory``.
+    Each signing key has its own audit trail below ``directory``. A file in ``domain_directory`` determines which data
+    formats may be written.
     """
     trail_directory = directory / format_trail_directory_name(derive_operator_id(key.public))
     log = HostLog(trail_directory)
@@ -42,7 +46,7 @@ def open_identity_trail(directory: Path, key: OperatorKey, domain_directory: Pat
 def open_trail_for_archiver(directory: Path, key: OperatorKey, domain_directory: Path) -> ArchivableIdentityTrail:
     """Open the authentication service's audit trail so that the archiver can read and remove its files.
 
-    The format level is read from ``domain_directory``.
+    A file in ``domain_directory`` determines which data formats may be written.
     """
     trail_directory, domain_disk = (
         directory / format_trail_directory_name(derive_operator_id(key.public)),

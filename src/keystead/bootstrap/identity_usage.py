@@ -18,7 +18,7 @@ from keystead.services.authentication.last_use_store import DIRECTORY_NAME, Last
 def build_last_use_store(
     configuration: AuthenticationConfiguration, tracker: LastUseTracker, credentials: CredentialStore, log: ServiceLog
 ) -> LastUseStore:
-    """Return the store that persists when access keys and roles were last used."""
+    """Return the store that saves the last-used times of access keys and roles."""
     domain_disk = HostDisk(Path(configuration.regions[0].domain_directory), public=True)
     return LastUseStore(
         tracker,

@@ -33,7 +33,8 @@ def create_key_refresher(
     """Return the task that refreshes the public keys of identity providers; None if no fetcher is configured.
 
     ``address`` is the fetcher service's address, or empty. ``lock_store`` locks the identity store. The refresher is
-    also registered with ``requests``, so that a web identity token that no known key verifies triggers a refresh.
+    also registered with the STS request handler (``requests``). That handler triggers a refresh when it cannot verify a
+    web identity token with any known key.
     """
     if not address:
         return None

@@ -146,7 +146,10 @@ async def _serve_key_stores(
     shutdown: asyncio.Task[None],
     sample_sources: list[metrics.SampleSource],
 ) -> None:
-    """Serve key store requests until ``shutdown`` finishes. ``fetch_keys`` returns the registry's encryption keys."""
+    """Serve key store requests until ``shutdown`` finishes.
+
+    ``registry`` is the encrypted list of custom key stores, and ``fetch_keys`` returns the keys that encrypt it.
+    """
     clock = system.HostClock()
     backings, anchors = load_backends(Path(configuration.backing), clock)
     administration = KeyStoreManager(registry, backings, anchors, clock)

@@ -161,13 +161,13 @@ async def _watch_configuration(
 
 
 def _reject_exposed_root_secret_sockets(configuration: LinkConfiguration) -> None:
-    """Raise ForbiddenError if the configuration exposes a socket that serves root secrets to other hosts."""
+    """Raise ForbiddenError if the configuration would let other hosts reach a socket that serves root secrets."""
     for service, address in configuration.offers.items():
         path = parse_socket_path(address)
         if _ROOT_SECRET_SOCKET_NAME in {path.name, path.suffix.removeprefix(".")}:
             raise ForbiddenError(
                 f"the socket of {service} serves security modules' root secrets, which must never leave their host",
-                "remove it from the configuration field offers",
+                "remove it from the configuration field 'offers'",
             )
 
 
@@ -180,6 +180,6 @@ def _bind_proxy_socket(configuration: LinkConfiguration, host: str, service: str
         directory.chmod(0o710 if configuration.group_may_connect else 0o700)
     except OSError as error:
         raise OperatorError(
-            f"cannot use the directory {directory}: {error.strerror}", "check the configuration field sockets"
+            f"cannot use the directory {directory}: {error.strerror}", "check the configuration field 'sockets'"
         ) from None
     return BoundSocket(address, group_may_connect=configuration.group_may_connect)

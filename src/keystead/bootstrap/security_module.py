@@ -251,8 +251,8 @@ async def open_root_secret_storage(
 def _open_root_secret_file(disk: Disk, randomness: Randomness) -> RootSecretStorage:
     if disk.read(ROOT_SECRET_ID_FILE) is not None:
         raise OperatorError(
-            "root_slot cannot be changed: this module stores its root secret only in memory",
-            'set root_slot = "memory" again',
+            "the configuration field 'root_slot' cannot be changed: this module stores its root secret only in memory",
+            'change the setting back to root_slot = "memory"',
         )
     return FileRootSecretStorage(disk, randomness)
 
@@ -264,7 +264,7 @@ async def _open_root_secret_in_hsm(
     if not configuration.device:
         raise UsageError(
             "no hardware security module is configured for the module's root secret",
-            "set the configuration field device to the address of the module's device service",
+            "set the configuration field 'device' to the address of the service that accesses this module's HSM",
         )
     client = DeviceClient(configuration.device)
     device = Hsm(client)
@@ -302,7 +302,8 @@ async def _open_root_secret_in_memory(
     if not configuration.keepers:
         raise UsageError(
             "no other module is configured to hold a copy of this module's root secret",
-            "set the configuration field keepers to a pattern that matches the other modules' keeper sockets",
+            "set the configuration field 'keepers' to a pattern that matches the sockets "
+            "on which the other modules accept such copies",
         )
     slot = memory_slot.MemoryRootSecretStorage(
         _load_or_create_root_secret_name(disk, randomness),
@@ -325,7 +326,7 @@ async def _open_root_secret_in_memory(
 
 
 def _load_or_create_root_secret_name(disk: Disk, randomness: Randomness) -> bytes:
-    """Return the random name under which other modules hold this module's root secret; the first start creates it."""
+    """Return the random ID under which other modules hold this module's root secret; the first start creates it."""
     name = disk.read(ROOT_SECRET_ID_FILE)
     if name is None:
         name = randomness.token(ROOT_SECRET_ID_BYTES)

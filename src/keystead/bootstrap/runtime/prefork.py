@@ -25,10 +25,11 @@ _MAX_SIGNAL_WAIT_SECONDS: Final = 3600.0
 
 
 def start_workers(count: int, service: str, *addresses: str | None) -> int:
-    """Start ``count`` workers of a service. Returns once in each worker, with its number: 1, 2 and so on.
+    """Fork ``count`` workers of a service. In each worker, this call returns the worker's number (from 1).
 
-    Each worker listens at its numbered variant of ``addresses`` (see ``transport.unix``); leftover sockets with higher
-    numbers are removed. If ``count`` is 1, the calling process is the worker.
+    Each worker has its own sockets, whose paths are derived from ``addresses`` and the worker's number (see
+    ``transport.unix``). Leftover sockets with higher numbers are removed. If ``count`` is 1, the calling process is the
+    worker.
     """
     for address in filter(None, addresses):
         unix.remove_extra_worker_sockets(address, count)
@@ -104,7 +105,10 @@ class _WorkerSupervisor:
         return exited
 
     def _schedule_restart(self, number: int, uptime: float, status: int) -> None:
-        """Schedule a worker's restart. If its first start failed, stop all workers and exit with that status."""
+        """Schedule a worker's restart.
+
+        If the worker failed on its first start, stop all workers instead and exit with ``STARTUP_FAILURE_EXIT_STATUS``.
+        """
         from keystead.bootstrap.supervisor.children import STABLE_UPTIME_SECONDS  # noqa: PLC0415 - as above
 
         is_first = number in self._in_first_run

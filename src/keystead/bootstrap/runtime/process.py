@@ -59,7 +59,7 @@ class ServiceLog:
         self._write("info", event, fields)
 
     def warning(self, event: str, **fields: object) -> None:
-        """Log a failure that is retried."""
+        """Log a warning: an operation failed, but will be retried."""
         self._write("warning", event, fields)
 
     def error(self, event: str, **fields: object) -> None:

@@ -47,7 +47,10 @@ def load_operator_identity(key_file: str) -> OperatorIdentity:
 
 
 def load_pinned_domains(regions: Sequence[schema.RegionConfiguration]) -> dict[Region, DomainDirectory]:
-    """Load the domain of each region; raises OperatorError if there is no region, or one is repeated or invalid."""
+    """Load each region's cryptographic domain, and verify it against the domain ID in the configuration.
+
+    Raises OperatorError if there is no region, or if a region is repeated or invalid.
+    """
     found = {Region(region.region): load_pinned_domain(region.domain_directory, region.domain) for region in regions}
     if not found or len(found) < len(regions) or not all(map(is_region, found)):
         raise OperatorError(

@@ -47,5 +47,8 @@ class _LogForwarder(logging.Handler):
         self._report = report
 
     def emit(self, record: logging.LogRecord) -> None:
-        """Report a log record's format string, without its arguments."""
+        """Forward an OpenTelemetry log message to the service's log.
+
+        Only the format string is forwarded, because the arguments could contain secrets.
+        """
         self._report(str(record.msg))

@@ -70,7 +70,10 @@ class PartnerDomains:
         return self._states is not None and region not in self._states
 
     def refresh(self) -> None:
-        """Reload the file and the domains; raises OperatorError for the file, Refusal or OSError for a domain."""
+        """Reload the list of trusted regions, and the domain of each region.
+
+        Raises OperatorError if the list is invalid, and Refusal or OSError if a domain cannot be loaded.
+        """
         if not self._file.is_file():
             return
         partners = load(self._file, schema.PartnersConfiguration).partners

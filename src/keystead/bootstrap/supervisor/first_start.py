@@ -78,9 +78,9 @@ async def create_domain(
 ) -> bytes:
     """Create a domain, and return its first state (the genesis), signed by all modules and initial operators.
 
-    ``modules`` are clients of modules that have no domain yet, by name; all of them adopt the genesis. ``pin`` writes
-    the domain ID into their configuration before they sign. ``quorum`` is the number of people who must sign a change;
-    by default all of them.
+    ``modules`` maps module names to clients. The modules must not have a domain yet, and all of them join the new one.
+    ``pin`` writes the domain ID into their configuration before they sign. ``quorum`` is the number of people who must
+    sign a change; by default all of them.
     """
     members = [
         _build_domain_member(name, await client.control(messages.Identify())) for name, client in modules.items()
@@ -105,7 +105,7 @@ async def create_domain(
     genesis.verify_genesis(encoded)
     for client in modules.values():
         if not isinstance(await client.control(messages.AdoptGenesis(encoded)), messages.InstallationResponse):
-            raise FormatError("unexpected response from a module: it did not confirm that it adopted the genesis")
+            raise FormatError("unexpected response from a module: it did not confirm that it joined the new domain")
     return encoded
 
 
@@ -171,7 +171,7 @@ def _build_domain_member(name: str, response: messages.Response) -> Member:
 
 def _extract_signature(response: messages.Response) -> bytes:
     if not isinstance(response, messages.GenesisSignatureResponse):
-        raise FormatError("unexpected response from the module: expected its signature")
+        raise FormatError(f"expected a module's signature on the new domain, but received {type(response).__name__}")
     return response.signature
 
 
@@ -348,7 +348,10 @@ def _pin_domain(location: RegionDirectory, module: str, domain: str) -> None:
 def _load_initial_service_operator(
     name: str, plan: StartupPlan, location: RegionDirectory, randomness: Randomness
 ) -> InitialOperator:
-    """Load a service's operator key. A service that all regions share uses the first region's key."""
+    """Load or create a service's signing key, and return the service's entry for the new domain.
+
+    A service that all regions share uses the first region's key.
+    """
     path = (
         service_names.locate_operator_key(name)
         if name in _SERVICES_SHARED_BY_REGIONS
@@ -384,7 +387,7 @@ def _ensure_root_credentials(
 
 
 async def install_first_token(network: Network, address: str, request: InstallTokenRequest) -> None:
-    """Submit the first domain token to the coordinator, retrying until it has become the leader and installs it.
+    """Have the coordinator install the first domain token, retrying until the coordinator has become the leader.
 
     The caller must set a timeout.
     """

@@ -101,7 +101,10 @@ def _prepare_region(plan: StartupPlan, location: RegionDirectory) -> None:
 
 
 def run_first_start_only(plan: StartupPlan, start: FirstStart[T]) -> T:
-    """Initialize a new data directory with ``start``, then stop the services that it started; raises OperatorError."""
+    """Initialize a new data directory by calling the function ``start``; raises OperatorError.
+
+    Any services that were started for this are stopped again.
+    """
     harden_process(strict=False)
     os.chdir(plan.data)
     os.umask(0o077)
@@ -159,9 +162,9 @@ async def _start_services_and_watch_module_list(
 def _read_desired_modules(
     served: supervised.RegionSpec, roster_errors: dict[RegionDirectory, str]
 ) -> supervised.RegionSpec:
-    """Return the region's specification, updated with the modules that its module list file names.
+    """Re-read a region's list of modules from disk, and return a copy of ``served`` with that list.
 
-    If that file cannot be read, the running modules are kept.
+    If the list cannot be read, the running modules are kept.
     """
     try:
         names, problem = service_names.read_module_list(served.location.directory), ""
@@ -234,7 +237,7 @@ async def _await_startup(
 
 
 async def _print_progress(supervisor: Supervisor) -> None:
-    """Print what the start is waiting for, whenever that changes."""
+    """During startup, print what the supervisor is waiting for, whenever that changes."""
     reported = ""
     while True:
         await asyncio.sleep(PROGRESS_INTERVAL_SECONDS)

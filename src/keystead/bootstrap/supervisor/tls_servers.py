@@ -38,7 +38,8 @@ def ensure_server_certificate(directory: Path, names: Sequence[str]) -> bytes:
 async def wait_for_tls_server(name: str, data: Path, domain: str) -> None:
     """Wait until a service that serves TLS is ready.
 
-    If the domain does not list the service's operator key yet, print the command that adds it, and return at once.
+    The service cannot become ready until a quorum has authorized its signing key. If that has not happened yet, print
+    the command that requests it, and return at once.
     """
     key = data / service_names.locate_operator_key(name)
     state = DomainDirectory(HostDisk(data / DOMAIN_DIRECTORY, public=True), DomainId(bytes.fromhex(domain))).state
