@@ -53,8 +53,8 @@ def list_versions(
     raise typer.Exit(show_history(source, as_json=as_json))
 
 
-@app.command()
-def install(
+@app.command("install")
+def install_approved_change(
     approved: Annotated[
         Path, typer.Argument(help="A request file, or an approved request from keystead operator gather.")
     ],

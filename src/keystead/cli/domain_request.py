@@ -103,7 +103,7 @@ def retire_domain_key(context: typer.Context, key: DomainKeyArgument) -> None:
 
 @app.command("reinstate-domain-key")
 def reinstate_domain_key(context: typer.Context, key: DomainKeyArgument) -> None:
-    """Allow a retired domain key to decrypt again."""
+    """Undo the retirement of a domain key, so that the modules can decrypt customer keys with it again."""
     from keystead.admin.domain.changes import find_domain_key
     from keystead.core.domain.change_request import ReinstateDomainKey
 
@@ -134,7 +134,7 @@ def add_host(
     context: typer.Context,
     application: Annotated[Path, typer.Argument(help="The application file that keystead join wrote on the new host.")],
 ) -> None:
-    """Add a host's security module and service operators. Compare the fingerprint with the one the host printed."""
+    """Add a host's security module and services. Compare the fingerprint shown with the one from keystead join."""
     from keystead.admin.provision.join_hosts import read_join_request
 
     _request_change(context, lambda *_: read_join_request(application)[1])
@@ -160,7 +160,7 @@ def remove_host(
     ] = None,
     lose_keys: LoseKeysOption = False,
 ) -> None:
-    """Remove hosts, including their security modules and service operators."""
+    """Remove hosts from the domain, including their security modules and the keys of their services."""
     from keystead.admin.domain.requests import request_host_removal
 
     source, request_options = context.obj
@@ -222,7 +222,7 @@ def change_rules(
         typer.Option(help='Quorum for one kind of change: "add-domain-key=1 of (ada, ben)". Can be repeated.'),
     ] = None,
 ) -> None:
-    """Replace all quorum rules. --constitutional is the default, for every kind of change without its own rule."""
+    """Replace all quorum rules. Changes without their own --rule need the quorum set with --constitutional."""
     from keystead.admin.domain.changes import build_rules_change
 
     _request_change(context, lambda state, _: build_rules_change(state, constitutional, rule or []))
@@ -233,7 +233,7 @@ def change_parameters(
     context: typer.Context,
     retirement: Annotated[str, typer.Option(help="Minimum time between retiring and dropping a domain key.")],
 ) -> None:
-    """Replace the domain's parameters."""
+    """Set the minimum time between retiring a domain key and destroying it."""
     from keystead.admin.output.formatting import parse_duration
     from keystead.core.domain.change_request import ChangeParameters
     from keystead.core.domain.state import DomainSettings
@@ -265,7 +265,7 @@ def require_attributes(
     ],
     attributes: AttributesArgument = None,
 ) -> None:
-    """Set the attributes that are required to join the domain, replacing the current requirement."""
+    """Set the attributes that modules or operators must have to join the domain. Replaces the current set."""
     from keystead.admin.domain.changes import build_required_attributes_change
 
     _request_change(context, lambda state, _: build_required_attributes_change(state, of.value, attributes or []))
@@ -282,7 +282,7 @@ def drop_domain_key(
     *,
     lose_keys: LoseKeysOption = False,
 ) -> None:
-    """Destroy a retired domain key on every member. Each also replaces the key pair that receives domain keys."""
+    """Destroy a retired domain key on every module. Each module also gets a new key pair for receiving domain keys."""
     from keystead.admin.domain.changes import build_domain_key_drop
 
     _request_change(
@@ -322,7 +322,7 @@ def abandon_pending_change(
         str | None, typer.Option(help="Hash of the domain token. Default: the token being installed.")
     ] = None,
 ) -> None:
-    """Abandon a change whose installation has started but that no module has installed yet."""
+    """Cancel an approved change that is stuck. Works only if no module has installed the change yet."""
     from keystead.admin.domain.changes import build_abandon_token_change
 
     _request_change(context, lambda state, peers: build_abandon_token_change(state, peers, token, lost or []))
@@ -333,7 +333,7 @@ def discard_damaged_key_data(
     context: typer.Context,
     keys: Annotated[list[str], typer.Argument(help="IDs or ARNs of the customer keys with damaged records.")],
 ) -> None:
-    """Discard the damaged parts of customer keys, which block rotation. The request shows what will be lost."""
+    """Discard damaged parts of customer keys to unblock a domain key rotation. The request shows what will be lost."""
     from keystead.admin.domain.changes import build_discard_damaged_change
 
     _request_change(context, lambda _, peers: build_discard_damaged_change(peers, keys))
@@ -350,7 +350,7 @@ def recover(
         list[str] | None, typer.Option(help="A member to keep as a recovery member. Can be repeated.")
     ] = None,
 ) -> None:
-    """Continue with only the listed members, when too many are lost to install a normal change."""
+    """Continue with only the listed members. Use this if so many members are gone that normal changes fail."""
     from keystead.admin.domain.changes import build_recovery_change
 
     _request_change(context, lambda state, peers: build_recovery_change(state, peers, keep, add or [], offline or []))

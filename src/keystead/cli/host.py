@@ -156,7 +156,7 @@ def parse_kmip_options(
     """Return the settings of the KMIP service, or None without ``--kmip``; raises UsageError."""
     if not is_enabled:
         if port is not None or names or certificate or key:
-            raise UsageError("the options --kmip-... need a KMIP service", "add --kmip")
+            raise UsageError("the --kmip-* options need a KMIP service", "add --kmip")
         return None
     if (certificate is None) != (key is None):
         raise UsageError("TLS needs a certificate and its key", "give both --kmip-tls-cert and --kmip-tls-key")
@@ -183,15 +183,15 @@ def invite(
     raise typer.Exit(write_invitation(root, address, invitation, as_json=as_json))
 
 
-@app.command()
-def accept(
+@app.command("accept")
+def accept_new_host(
     application: Annotated[Path, typer.Argument(help="The application of the new host.")],
     *,
     root: RootOption = Path("/"),
     fingerprint: FingerprintOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Let this host use the services of a new host, once a quorum has approved it."""
+    """Connect this host to a new host that a quorum has approved, so that it can use the new host's services."""
     from keystead.admin.provision.join_hosts import accept_join_request
 
     raise typer.Exit(accept_join_request(root, application, fingerprint, as_json=as_json))

@@ -145,8 +145,8 @@ def enable(
     raise typer.Exit(run_key_operation(options, key, "EnableKey", "enabled", as_json=as_json))
 
 
-@app.command()
-def allow(
+@app.command("allow")
+def allow_shred_or_suspend(
     key: KeyArgument,
     action: Annotated[RestrictedAction, typer.Argument(help="What to allow. suspend includes reinstate.")],
     *,
@@ -155,7 +155,7 @@ def allow(
     data: ClientDataOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Change a key's policy so that you may shred or suspend the key, which kms:* does not allow."""
+    """Allow yourself to shred or suspend a key, by changing its policy. kms:* does not include these actions."""
     from keystead.admin.client.connection import ConnectionOptions
     from keystead.admin.client.key_changes import allow_action
 
@@ -172,7 +172,7 @@ def shred(
     data: ClientDataOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Destroy a key at once and permanently. All data that is encrypted under it is lost. Asks first."""
+    """Destroy a key at once and permanently. All data that is encrypted under it is lost. Asks for confirmation."""
     from keystead.admin.client.connection import ConnectionOptions
     from keystead.admin.client.key_changes import shred_key
 
@@ -196,7 +196,10 @@ def suspend(
     data: ClientDataOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Make a key unusable, even for operators, until you reinstate it with a file that only you have. Asks first."""
+    """Make a key unusable, even for operators, until you reinstate it with a file only you have.
+
+    Asks you to confirm.
+    """
     from keystead.admin.client.connection import ConnectionOptions
     from keystead.admin.client.key_changes import suspend_to_file, suspend_with_public_key
 

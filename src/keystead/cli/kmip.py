@@ -75,7 +75,7 @@ def revoke(
     data: DataOption = DEFAULT_DATA_DIRECTORY,
     as_json: JsonOption = False,
 ) -> None:
-    """Revoke a client's certificate, also on open connections. The client's objects stay."""
+    """Revoke a client's certificate. This also affects open connections. The client's objects are not deleted."""
     from keystead.admin.kmip.clients import revoke_certificates
 
     if revokes_all == (fingerprint is not None):
@@ -107,5 +107,5 @@ def create_key(
     from keystead.admin.kmip.create_key import create_named_key
 
     if bits not in _AES_KEY_BITS:
-        raise UsageError(f"there are no AES keys of {bits} bits", "give 128, 192 or 256 with --bits")
+        raise UsageError(f"{bits} bits is not a valid AES key size", "set --bits to 128, 192 or 256")
     raise typer.Exit(create_named_key(ConnectionOptions(profile, region, data), client, name, bits, as_json=as_json))

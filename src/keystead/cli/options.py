@@ -79,7 +79,7 @@ SignWithOption = Annotated[
 
 
 def parse_unique_pairs(values: list[str] | None, option: str) -> dict[str, str]:
-    """Parse the ``NAME=VALUE`` arguments of an option; raises UsageError, also if a name is repeated."""
+    """Parse the ``NAME=VALUE`` arguments of an option; raises UsageError for a malformed pair or a repeated name."""
     pairs: dict[str, str] = {}
     for text in values or ():
         name, sign, value = text.partition("=")

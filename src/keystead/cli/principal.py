@@ -260,8 +260,8 @@ def show(
     raise typer.Exit(show_principal(data, name, as_json=as_json))
 
 
-@app.command()
-def check(*, data: DataOption = DEFAULT_DATA_DIRECTORY, as_json: JsonOption = False) -> None:
+@app.command("check")
+def check_policies(*, data: DataOption = DEFAULT_DATA_DIRECTORY, as_json: JsonOption = False) -> None:
     """List the parts of policies that no request can ever match. Exits with 6 if there are any.
 
     Also lists statements that versions before 0.4 evaluated differently. These do not affect the exit status.

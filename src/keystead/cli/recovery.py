@@ -61,7 +61,7 @@ def propose_sealing_key(
     output: ResponseFileOption = Path("recovery.offer"),
     as_json: JsonOption = False,
 ) -> None:
-    """Write a new public key with which the recovery member receives domain keys. Needed after drop-domain-key."""
+    """Export a new public key for the offline recovery member. Needed after drop-domain-key."""
     from keystead.admin.domain.documents import DomainDocumentLocation
     from keystead.admin.recovery.commands import RecoveryMemberFiles, write_proposed_sealing_key
 
@@ -107,7 +107,7 @@ def begin(
     expires: ExpiresOption = DEFAULT_REQUEST_LIFETIME,
     as_json: JsonOption = False,
 ) -> None:
-    """Create new security modules in a restored data directory, and write the request that adds them."""
+    """Create new security modules in a restored data directory, and write a request to add them to the domain."""
     from keystead.admin.domain.requests import RequestOptions
     from keystead.admin.recovery.commands import begin_recovery
 
@@ -115,8 +115,8 @@ def begin(
     raise typer.Exit(begin_recovery(data, member, options))
 
 
-@app.command()
-def finish(
+@app.command("finish")
+def transfer_domain_keys(
     approved: Annotated[Path, typer.Argument(help="The approved request from keystead operator gather.")],
     medium: MediumArgument,
     *,
@@ -124,7 +124,7 @@ def finish(
     passphrase_file: PassphraseFileOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Transfer the domain keys from the recovery member to the new modules. Then start them with keystead up."""
+    """Transfer the domain keys from the recovery member to the new modules. Run keystead up afterwards."""
     from keystead.admin.recovery.commands import RecoveryMemberFiles, finish_recovery
 
     raise typer.Exit(finish_recovery(data, approved, RecoveryMemberFiles(medium, passphrase_file), as_json=as_json))

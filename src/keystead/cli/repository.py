@@ -50,8 +50,8 @@ def recover(
     raise typer.Exit(recover_lost_changes(data, copy, as_json=as_json))
 
 
-@app.command()
-def accept_loss(
+@app.command("accept-loss")
+def accept_lost_changes(
     *,
     yes: Annotated[bool, typer.Option("--yes", help="Do not ask for confirmation.")] = False,
     data: DataOption = DEFAULT_DATA_DIRECTORY,

@@ -32,7 +32,7 @@ def show_progress(
     as_json: JsonOption = False,
     follow: Annotated[bool, typer.Option("--follow", help="Show progress until rewrapping is finished.")] = False,
 ) -> None:
-    """Show the stage, progress, rate and remaining time. Exits with 6 while the rotation is paused or blocked."""
+    """Show the domain key rotation's stage, progress, rate and time left. Exits with status 6 if paused or blocked."""
     from keystead.admin.domain.rotation import show_rotation
 
     raise typer.Exit(show_rotation(data, as_json=as_json, follow=follow))
