@@ -14,10 +14,10 @@ DATABASE_URL: Final = f"postgresql://keystead@hosts/keystead?servers={PUBLIC_DIR
 
 
 def is_builtin_url(url: str | None) -> bool:
-    """Return whether a URL is that of the built-in cluster, with or without a service's certificate."""
+    """Return whether a URL points to the built-in PostgreSQL cluster. Client certificate parameters are ignored."""
     return url is not None and url.startswith(DATABASE_URL)
 
 
 def build_client_url(directory: Path) -> str:
-    """Return the cluster's URL with the client certificate in a service's directory."""
+    """Return a URL for the built-in PostgreSQL cluster that uses the client certificate stored in ``directory``."""
     return f"{DATABASE_URL}&sslcert={directory / CLIENT_CERTIFICATE_FILE}&sslkey={directory / CLIENT_CERTIFICATE_FILE}"

@@ -171,7 +171,7 @@ class DataDirectory(msgspec.Struct, frozen=True):
             os.close(descriptor)
             raise ForbiddenError(
                 f"the data directory {self.path} is in use by another keystead process",
-                "stop that one, or choose another directory with --data (for make up, with DATA=)",
+                "stop that process, or choose another directory with --data (or with 'make up DATA=DIRECTORY')",
             ) from None
         return descriptor
 
@@ -183,7 +183,10 @@ class DataDirectory(msgspec.Struct, frozen=True):
         path = self.path / INSTALLATION_FILE
         record = load(path, Installation) if path.exists() else None
         if record is not None and record.format_level > MAX_SUPPORTED_FORMAT_LEVEL:
-            raise ForbiddenError(f"a newer version of keystead has used {self.path}", "install that version")
+            raise ForbiddenError(
+                f"a newer version of keystead has used {self.path}",
+                "upgrade Keystead to the version that last used this directory",
+            )
         return record
 
     def list_additional_regions(self) -> tuple[str, ...]:

@@ -92,12 +92,12 @@ def read_credentials(data: Path) -> RootCredentials | None:
 
 
 def should_store_credentials(data: Path) -> bool:
-    """Return whether the root user's access key belongs in this directory, which is only so for ``keystead up``."""
+    """Return whether the root user's access key should be saved in ``data``. Only ``keystead up`` saves that key."""
     return (data / CREDENTIALS_FILE).exists() or is_managed_by_up_command(data)
 
 
 def format_identity_service_enrollment_hint(data: Path) -> str:
-    """Return instructions for having a quorum authorize the key of this host's identity service in the domain."""
+    """Return a hint with the command that requests approval for the identity service's signing key."""
     key = data / f"{locate_operator_key(IDENTITY)}.pub"
     return (
         f"have a quorum add its key: keystead domain request --data {shlex.quote(str(data))} add-operator {IDENTITY} "
@@ -117,7 +117,7 @@ def is_managed_by_up_command(data: Path) -> bool:
 
 
 def suggest_new_access_key(data: Path) -> str:
-    """Return a hint on how to get an access key, for when the data directory does not store that of the root user."""
+    """Return a hint on how to get an access key. It is shown if the root user's key is not saved in ``data``."""
     return f"use the one that you have, or make another: {format_principal_command('key root', data)}"
 
 

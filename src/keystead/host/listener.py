@@ -37,7 +37,7 @@ def require_tls_unless_loopback(host: str, *, tls: bool) -> None:
 
 
 def format_url(host: str, port: int, certificate: Path | None) -> str:
-    """Return the URL of a service for clients, which uses HTTPS if it has a certificate."""
+    """Return the URL at which clients reach a service. The scheme is HTTPS if ``certificate`` is set."""
     return f"{'http' if certificate is None else 'https'}://{f'[{host}]' if ':' in host else host}:{port}"
 
 
@@ -81,7 +81,7 @@ def open_listener(inherited: int | None, host: str, port: int) -> socket.socket:
     except OSError as error:
         raise OperatorError(
             f"file descriptor {inherited} is not a socket: {error.strerror}",
-            "remove listener from the configuration, or pass a socket to the process",
+            "remove the configuration field 'listener', or pass a socket to the process",
         ) from None
 
 

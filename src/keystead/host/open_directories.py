@@ -45,7 +45,10 @@ def _open_without_following(name: Path | str, parent: int | None = None) -> Iter
     try:
         descriptor = os.open(name, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC, dir_fd=parent)
     except NotADirectoryError:
-        raise ForbiddenError(f"{name} is a link or a file, not a directory", "give the directory itself") from None
+        raise ForbiddenError(
+            f"{name} is a symbolic link or a file, not a directory",
+            "use a real directory; symbolic links are not followed",
+        ) from None
     try:
         yield descriptor
     finally:

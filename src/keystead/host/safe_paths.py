@@ -67,9 +67,9 @@ def require_own_directory(directory: Path) -> None:
 
 
 def format_runuser_prefix(path: Path) -> str:
-    """Return the prefix with which root runs a command as the owner of a file; empty if this user owns it.
+    """Return ``runuser -u OWNER -- ``, which lets root run a command as the owner of ``path``.
 
-    It is also empty if the owner has no name, as in a container.
+    Returns an empty string if the current user is the owner, or if the owner has no user name, as in a container.
     """
     try:
         return "" if path.stat().st_uid == os.geteuid() else f"runuser -u {shlex.quote(path.owner())} -- "
@@ -85,8 +85,8 @@ def resolve_private_directory(directory: Path) -> Path:
     resolved = resolve_safely(directory)
     if resolved.risk:
         raise ForbiddenError(
-            f"{resolved.real} {resolved.risk}: files in {directory} could be replaced there",
-            "use a directory that only you can write to, and copy the file from there afterwards",
+            f"{resolved.real} {resolved.risk}, so someone else could replace the files in {directory}",
+            "use a directory that only you can write to; you can copy the file elsewhere afterwards",
         )
     return resolved.real
 
@@ -103,7 +103,10 @@ class ResolvedPath(msgspec.Struct, frozen=True):
 
 
 def resolve_safely(directory: Path) -> ResolvedPath:
-    """Resolve a path; raises ForbiddenError for a symbolic link of another user, or NotFoundError."""
+    """Resolve a path, following only symbolic links that belong to a trusted user.
+
+    Raises ForbiddenError for any other link, and NotFoundError if the path cannot be resolved.
+    """
     trusted, real, names, links = TrustedOwners.for_current_user(), Path("/"), [*directory.absolute().parts[:0:-1]], 0
     try:
         while names:
@@ -142,9 +145,10 @@ def _require_own_link(path: Path, link: os.stat_result) -> None:
 
 
 def read_regular_file(path: Path, directory: int | None = None) -> bytes:
-    """Read a regular file; raises OSError, or ForbiddenError for a symbolic link of another user.
+    """Read a regular file; raises OSError. Raises ForbiddenError if it is a symbolic link owned by another user.
 
-    ``directory`` is a descriptor of the file's directory, for cases where other users could replace that with a link.
+    If other users could replace the parent directory with a link, pass an open descriptor of the parent as
+    ``directory``.
     """
     name = path if directory is None else path.name
     try:
@@ -169,7 +173,7 @@ def read_shared_file(path: Path) -> bytes:
 def _read_and_close(descriptor: int, path: Path) -> bytes:
     if not stat.S_ISREG(os.fstat(descriptor).st_mode):
         os.close(descriptor)
-        raise OSError(errno.EINVAL, "it is not a regular file", str(path))
+        raise OSError(errno.EINVAL, "the path is not a regular file", str(path))
     with os.fdopen(descriptor, "rb") as file:
         return file.read()
 

@@ -95,7 +95,7 @@ def read_hsm_configuration(file: Path) -> schema.HardwareSecurityModule:
     )
     for path in (resolved.library, resolved.pin_file):
         if not Path(path).is_file():
-            raise NotFoundError(f"there is no file {path}", f"correct its name in {file}")
+            raise NotFoundError(f"there is no file {path}", f"correct this path in the HSM configuration file {file}")
     return resolved
 
 
@@ -112,7 +112,10 @@ def detect_root_secret_storage(module: Path) -> Literal["file", "memory", "pkcs1
 
 
 def locate_operator_key(name: str) -> Path:
-    """Return the path of the private key with which a service, or the first human operator, signs its requests."""
+    """Return the path of the private key for signing requests.
+
+    ``name`` is the name of a service, or ``FIRST_HUMAN_OPERATOR_NAME``.
+    """
     return Path(name) / OPERATOR_KEY_FILE
 
 
@@ -123,7 +126,10 @@ class ModuleList(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 def read_module_list(data: Path) -> tuple[str, ...]:
-    """Return the names of the modules, or ``DEFAULT_MODULES`` without a module list; raises OperatorError."""
+    """Return the names in the module list file; raises OperatorError.
+
+    If that file does not exist, returns ``DEFAULT_MODULES``.
+    """
     path = data / MODULE_LIST_FILE
     if not path.exists():
         return DEFAULT_MODULES

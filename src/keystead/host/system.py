@@ -196,10 +196,10 @@ class HostLog:
             return file.read(size)
 
     def start_file(self, number: int, content: bytes) -> None:
-        """Start a new file with this content, completely or not at all; later appends go to it.
+        """Atomically create a new log file with this content; later appends go to it.
 
-        The new file is durable on return, and the former one ends with its last successful ``append``. Raises
-        NotWrittenDown if the disk is full or fails.
+        The new file is durable on return. The previous file ends with its last successful ``append``. If the disk is
+        full or fails, raises the audit write error ``NotWrittenDown``.
         """
         with _translate_disk_errors():
             self.close()
@@ -215,8 +215,8 @@ class HostLog:
     def append(self, content: bytes) -> None:
         """Append to the current file, durably.
 
-        Raises NotWrittenDown if the disk is full or fails. The end of the file is undefined then, so the next call must
-        be ``start_file``.
+        If the disk is full or fails, raises the audit write error ``NotWrittenDown``. The end of the file is then
+        undefined, so the next call must be ``start_file``.
         """
         end = self._end + len(content)
         try:  # not ``_translate_disk_errors``: this runs for every frame, and a generator is slow
@@ -252,7 +252,7 @@ class HostLog:
             self._file = -1
 
     def remove(self, number: int) -> None:
-        """Delete a file durably, but never the newest; raises NotWrittenDown if the disk fails."""
+        """Durably delete a log file, which must not be the newest. Disk errors are raised as ``NotWrittenDown``."""
         with _translate_disk_errors():
             self._locate_file(number).unlink(missing_ok=True)
             fsync_directory(self._directory)
@@ -294,14 +294,14 @@ class HostLog:
 
 
 def _list_log_files(directory: Path) -> dict[int, int]:
-    """Return the size of each numbered file by its number, ascending."""
+    """Map the number of each log file in a directory to the file's size, in order of file number."""
     sizes = {int(file.stem): file.stat().st_size for file in directory.glob("*.log") if file.stem.isdecimal()}
     return dict(sorted(sizes.items()))
 
 
 @contextmanager
 def _translate_disk_errors() -> Iterator[None]:
-    """Convert OSError to NotWrittenDown."""
+    """Re-raise OSError as ``NotWrittenDown``, the error for a failed write to the audit trail."""
     try:
         yield
     except OSError as error:

@@ -11,7 +11,10 @@ _OPENTELEMETRY_PACKAGES: Final = ("opentelemetry-sdk", "opentelemetry-exporter-o
 
 
 def is_tracing_enabled(environment: Mapping[str, str]) -> bool:
-    """Return whether a trace endpoint is set, or OTLP is selected, whose default endpoint is on this host."""
+    """Return whether the environment enables tracing, by setting an endpoint or selecting the OTLP exporter.
+
+    The OTLP exporter needs no endpoint setting, because it defaults to localhost.
+    """
     exporter = environment.get("OTEL_TRACES_EXPORTER", "")
     is_disabled = environment.get("OTEL_SDK_DISABLED", "").lower() == "true" or exporter == "none"
     return not is_disabled and (exporter == "otlp" or any(environment.get(name) for name in _ENDPOINT_VARIABLES))

@@ -72,7 +72,7 @@ def inspect_build(path: Path) -> SeaweedFsBuild:
 
 
 def check_volumes(build: SeaweedFsBuild, directory: Path) -> None:
-    """Raise ForbiddenError if the volumes in a directory were written by a build with another index format."""
+    """Raise ForbiddenError if this SeaweedFS build cannot read the index format of the volumes in ``directory``."""
     for file in directory.glob("*.vif"):
         try:
             offset_bytes = msgspec.json.decode(file.read_bytes(), type=_VolumeInfo).bytes_offset
@@ -106,7 +106,8 @@ def _run_weed(path: Path, *arguments: str) -> str:
         raise NotFoundError(f"cannot run {path}: {error.strerror}", "check the path and its permissions") from None
     except subprocess.TimeoutExpired:
         raise UsageError(
-            f"{path} did not exit in time", "pass the path of SeaweedFS's weed executable to --weed"
+            f"{path} did not exit in time, so it may not be SeaweedFS",
+            "pass the path of SeaweedFS's weed executable to --weed",
         ) from None
     return result.stdout.decode(errors="replace")
 

@@ -111,7 +111,7 @@ def read_discovered_hosts(domain_directory: Path) -> list[PeerHost] | None:
 
 
 def _get_domain_directory(configuration: msgspec.Struct) -> Path:
-    """Return the domain's directory; for a service with several regions, that of the first."""
+    """Return the domain directory in a configuration. If there are several regions, the first region is used."""
     regions = getattr(configuration, "regions", None)
     return Path(getattr(regions[0] if regions else configuration, "domain_directory"))  # noqa: B009 - all have one
 

@@ -67,7 +67,11 @@ def build_configurations(
 
 
 def _adapt_to_pods(configuration: msgspec.Struct, modules: list[str], others: list[str]) -> msgspec.Struct:
-    """Point a configuration at the modules and authentication services (``others``) in other pods."""
+    """Point a configuration at the services in other pods.
+
+    ``modules`` are the addresses of the security modules, and ``others`` are the addresses of the authentication
+    services.
+    """
     match configuration:
         case schema.CoordinatorConfiguration():
             return replace(configuration, modules=modules)
@@ -120,7 +124,10 @@ def _format_remote_address(service: str) -> str:
 def _configure_link(
     service: str, modules: Sequence[str], others: Sequence[str], settings: production.ProductionSettings
 ) -> schema.LinkConfiguration:
-    """Return the link service's configuration for a service's pod. ``others`` are remote authentication services."""
+    """Return the configuration of the ``link`` service that connects the pod of ``service`` to the other pods.
+
+    ``others`` lists the authentication services in other pods.
+    """
     beside_module = [service_names.EVENTS] if settings.events else []
     to_modules = [_build_peer(entry, [entry]) for entry in modules]
     to_authentication = [_build_peer(entry, [service_names.AUTHENTICATION]) for entry in others]

@@ -359,9 +359,10 @@ def configure_link(
     hosts: str = "",
     public_address: str = "",
 ) -> schema.LinkConfiguration:
-    """Return the configuration of a link service that lets other hosts connect to the ``offered`` local services.
+    """Return the configuration of the ``link`` service, which connects this host to the other hosts.
 
-    Its peers are either given or listed in the file ``hosts``. ``public_address`` is where other hosts reach it.
+    Other hosts may connect to the local services in ``offered``, at ``public_address``. The other hosts are listed
+    either in ``peers`` or in a file whose path is ``hosts``.
     """
     return schema.LinkConfiguration(
         operator_key=_PRODUCTION_LAYOUT_PATHS.locate_operator_key(service_names.LINK),

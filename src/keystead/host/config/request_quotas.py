@@ -61,7 +61,7 @@ def _check_rates(configured: Mapping[str, float]) -> None:
         if not rate > 0:
             raise UsageError(
                 f"{rate:g} requests per second is not a valid rate for {name}",
-                f"choose more than 0, or inf for no limit; {_DOCUMENTATION_HINT}",
+                f"specify a number greater than 0, or 'inf' for no limit; {_DOCUMENTATION_HINT}",
             )
 
 

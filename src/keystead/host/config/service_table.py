@@ -181,7 +181,10 @@ def configure_device(
 def configure_coordinator(
     region: config_schema.KeyRegionConfiguration, paths: LayoutPaths, name: str = ""
 ) -> config_schema.CoordinatorConfiguration:
-    """Return the configuration of a region's coordinator. ``name`` is the host's name, if others may join it."""
+    """Return the configuration of a region's coordinator.
+
+    ``name`` identifies this host in a multi-host deployment, and is empty otherwise.
+    """
     return config_schema.CoordinatorConfiguration(
         listen=paths.address(service_names.COORDINATOR),
         operator_key=paths.locate_operator_key(service_names.COORDINATOR),

@@ -64,7 +64,10 @@ class RegionSpec(msgspec.Struct, frozen=True):
     def build_shared_configuration(
         self, *, key_stores: bool = False, events: bool = False
     ) -> schema.KeyRegionConfiguration:
-        """Return the region's configuration with paths relative to the data directory, for services of all regions."""
+        """Return this region's settings for use by a service that all regions share.
+
+        Such a service runs in the data directory, so the paths are relative to that directory.
+        """
         directory = self.location.directory
         return schema.KeyRegionConfiguration(
             region=self.location.region,
@@ -152,7 +155,7 @@ def _list_enabled_services(plan: StartupPlan, regions: Sequence[RegionSpec]) -> 
 def _configure_service(
     service: Service, served: RegionSpec, plan: StartupPlan, regions: Sequence[RegionSpec]
 ) -> msgspec.Struct:
-    """Return the configuration of a service that runs in the directory of the region ``served``."""
+    """Return the configuration of a service that runs in one region's directory. ``served`` describes the region."""
     region, database = served.build_local_configuration(), served.repository or ""
     all_regions = [
         other.build_shared_configuration(key_stores=plan.key_stores is not None, events=plan.events)
@@ -235,7 +238,7 @@ def _prepare_process(name: str, kind: str, configuration: msgspec.Struct, locati
 
 
 def _apply_edits(generated: Configuration, path: Path) -> Configuration:
-    """Return a generated configuration with the operator's edits from the file of the previous start."""
+    """Return a newly generated configuration, keeping any edits that the operator made to the file at ``path``."""
     if not path.exists():
         return generated
     try:

@@ -28,9 +28,9 @@ def edit_text(text: str, before: msgspec.Struct, after: msgspec.Struct) -> str |
 
 
 def _list_changes(before: msgspec.Struct, after: msgspec.Struct, header: str = "") -> Iterator[tuple[str, str, object]]:
-    """Yield the table header, name and value of each new or changed field.
+    """Yield the table header, name and value of each field that differs between ``before`` and ``after``.
 
-    In the list of regions, only the first entry is compared.
+    In the list of regions, only the first region is compared, because a production host serves only one.
     """
     for name in after.__struct_fields__:
         old, new = getattr(before, name), getattr(after, name)
