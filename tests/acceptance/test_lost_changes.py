@@ -119,7 +119,7 @@ def test_evidence_survives_a_restart_and_only_the_operator_accepts_the_loss(tmp_
 
         (superseded,) = data.glob("coordinator/journal/*.superseded")
         conflicting = keystead("repository", "recover", "--from", str(superseded), "--data", str(data))
-        assert "changes that cannot be recovered: 1" in conflicting.stderr  # the key has recorded a use since
+        assert "1 of the changes cannot be recovered" in conflicting.stderr  # the key has recorded a use since
 
 
 def test_a_change_that_only_a_cut_off_primary_had_is_harmless(tmp_path):
@@ -161,7 +161,9 @@ def test_a_change_that_only_a_cut_off_primary_had_is_harmless(tmp_path):
             assert run_command(data, "losses")["changes"] == 0
 
 
-@pytest.mark.parametrize("ending", ["failover", "standby returns", pytest.param("demotion and failover", marks=pytest.mark.soak)])
+@pytest.mark.parametrize(
+    "ending", ["failover", "standby returns", pytest.param("demotion and failover", marks=pytest.mark.soak)]
+)
 def test_nothing_is_encrypted_under_a_rotation_that_a_failover_can_discard(tmp_path, ending):
     """After a restart, a server shows a rotation that its standby never received, both as primary and as standby."""
     data = tmp_path / "data"

@@ -83,7 +83,7 @@ def test_the_printed_commands_remove_two_lost_hosts(domain: ThreeHosts) -> None:
     written = keystead(*request, "--output", str(left.root / "request"), "remove-host", "--lost", "host-a")
     assert "remove-host --lost host-a host-b\n" in written.stderr
     refused = keystead(*request, "--sign-with", domain.key, "remove-host", "--lost", "host-a")
-    assert "while host-b-module-1 cannot be reached" in refused.stderr
+    assert "these modules are unreachable: host-b-module-1" in refused.stderr
     assert read_status_json(left.state)["domain"]["installing"] is None
 
     # Without --lost it waits, and the modules that it removes are not among those that it waits for.

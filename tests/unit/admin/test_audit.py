@@ -201,7 +201,7 @@ def test_an_end_that_was_cut_off_is_seen_by_a_head(shell: Shell, data: Path) -> 
     (data / "module-1" / "audit" / "2.log").unlink()
     shell("verify")
     assert head in shell("verify", "--head", head, ending=ExitStatus.FAILED)
-    assert "not a head" in shell("verify", "--head", head[1:], ending=ExitStatus.USAGE)
+    assert "not a valid digest for --head" in shell("verify", "--head", head[1:], ending=ExitStatus.USAGE)
 
 
 def test_parts_that_are_kept_elsewhere_are_proven_there(shell: Shell, data: Path, tmp_path: Path) -> None:

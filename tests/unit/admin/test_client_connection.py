@@ -117,7 +117,7 @@ def test_configured_credentials_win_even_if_the_service_rejects_them(mock, capsy
         (ENDPOINTS, {}, "no AWS credentials for the endpoint"),
         (REGION, {"profile": "default"}, "chosen profile has no AWS credentials"),
         ("", {"profile": "other"}, "could not be found"),
-        ("", {"data": Path("elsewhere")}, "keystead up has not run in elsewhere"),
+        ("", {"data": Path("elsewhere")}, "'keystead up' has not run in elsewhere"),
         (ROLE + REGION + "credential_source = Ec2InstanceMetadata\n" + ENDPOINTS, {}, "cannot use the AWS profile"),
         (ROLE + REGION + "credential_source = EcsContainer\n" + ENDPOINTS, {}, "cannot use the AWS profile"),
         (ROLE + REGION + CREDENTIALS + "source_profile = default\n" + ENDPOINTS, {}, "credentials from AWS, at sts"),

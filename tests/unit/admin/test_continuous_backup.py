@@ -273,7 +273,7 @@ def test_a_target_that_was_away_or_lost_segments_is_filled_again(host):
     with pytest.raises(FileNotFoundError):
         host.ship()
     assert not host.stream.exists()
-    with pytest.raises(OperatorError, match="has no segments"):
+    with pytest.raises(OperatorError, match="has no continuous backup files"):
         host.restore()
     host.stream.mkdir()
     host.ship()

@@ -168,7 +168,7 @@ def test_modules_trust_a_new_key_store_service_beside_those_of_other_hosts() -> 
         (("kmip", "--kmip-tls-cert", "/etc/kmip.pem"), "a certificate and its key"),
         (("kmip", "--kmip-tls-cert", "kmip.pem", "--kmip-tls-key", "kmip.key"), "absolute paths"),
         (("kmip", "--kmip-tls-name", "https://kmip.example"), "not a host name"),
-        (("kmip", "--kmip-port", "7600"), "the front end uses port 7600"),
+        (("kmip", "--kmip-port", "7600"), "cannot use port 7600, because the front end uses it"),
         (("audit", "--audit-archive", "relative"), "absolute path"),
         (("fetcher", "--issuer-host", "other.example"), "already has that service"),
         (("keystores",), "key-stores.toml"),
@@ -194,7 +194,7 @@ def test_the_identity_service_never_shares_the_key_of_the_front_end(capsys: pyte
         assert add(root, "identity", *options) == ExitStatus.USAGE
         assert "could impersonate the identity service" in capsys.readouterr().err
     assert add(root, "kmip", "--kmip-tls-cert", certificate, "--kmip-tls-key", key) == ExitStatus.USAGE
-    assert "could impersonate the service kmip" in capsys.readouterr().err
+    assert "the kmip service must not share the front end's TLS key" in capsys.readouterr().err
 
 
 def test_a_host_without_the_kmip_service_has_no_trace_of_it() -> None:

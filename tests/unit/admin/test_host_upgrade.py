@@ -129,7 +129,7 @@ def test_a_way_back_is_complete_or_not_there(
     with pytest.raises(KeyboardInterrupt):
         host_upgrade.upgrade_host(back=False, as_json=True)
     monkeypatch.setattr(systemd_units, "write_public_file", write)
-    with pytest.raises(ForbiddenError, match="no previous units"):
+    with pytest.raises(ForbiddenError, match="no systemd units from a previous version"):
         host_upgrade.upgrade_host(back=True, as_json=True)
     assert restarted(commands) == []
     host_upgrade.upgrade_host(back=False, as_json=True)
@@ -160,5 +160,5 @@ def test_a_repeated_upgrade_stops_at_the_role_that_it_broke(
 @pytest.mark.usefixtures("commands")
 def test_there_is_no_way_back_before_an_upgrade() -> None:
     """Nothing is restarted."""
-    with pytest.raises(ForbiddenError, match="no previous units"):
+    with pytest.raises(ForbiddenError, match="no systemd units from a previous version"):
         host_upgrade.upgrade_host(back=True, as_json=True)

@@ -116,7 +116,7 @@ def test_a_person_compares_before_signing(
 def test_an_application_names_its_own_host(application: Path, host: Mapping[str, Any]) -> None:
     """It cannot take the place of another one, or claim more modules than the quorum approves."""
     file = changed(application, host=json.loads(application.read_text())["host"] | host)
-    with pytest.raises(ForbiddenError, match="modules have different names"):
+    with pytest.raises(ForbiddenError, match="module names in the join request"):
         join_hosts.read_join_request(file)
 
 

@@ -395,7 +395,7 @@ def test_a_device_service_gets_its_pin_and_the_domain(root: Path) -> None:
         Path(path).write_text("1234")
     state = root / "var" / "lib" / "keystead"
     write_hsm_configuration(state / INSTALL_STAGING_DIRECTORY / "module-4", device)
-    with pytest.raises(ForbiddenError, match="not in the container images"):
+    with pytest.raises(ForbiddenError, match="container images do not include the HSM library"):
         init(root, layout=DeploymentLayout.CONTAINERS)
     init(root)
     configured = load(root / "etc" / "keystead" / "device-4.toml", DeviceConfiguration)
@@ -471,7 +471,7 @@ def test_the_identity_service_has_a_certificate_of_its_own(root: Path) -> None:
         ("s3.example", "id secret", {}, "URL of an object store"),
         ("https://s3.example", "id", {}, "does not contain an access key"),
         ("https://s3.example", "id secret", {"layout": DeploymentLayout.CONTAINERS}, "no storage service"),
-        ("https://s3.example", "id secret", {}, "does not list the storage service"),
+        ("https://s3.example", "id secret", {}, "created without a storage service"),
     ],
     ids=["no scheme", "no secret", "containers", "existing domain"],
 )
@@ -528,7 +528,7 @@ def test_audit_trails_have_an_archiver_from_the_start(root: Path, tmp_path: Path
     [
         ({"audit_archives": ("archive",)}, "absolute path"),
         ({"audit_archives": ("ftp://example",)}, "neither an archive"),
-        ({"audit_archives": ("/archive",), "layout": DeploymentLayout.CONTAINERS}, "no archiver"),
+        ({"audit_archives": ("/archive",), "layout": DeploymentLayout.CONTAINERS}, "does not support archiving"),
         (
             {"audit_archives": ("/archive",), "layout": DeploymentLayout.KUBERNETES, "database": "postgresql://db/a"},
             "cannot be a directory",
@@ -594,7 +594,7 @@ def test_no_link_in_the_data_of_another_user_is_followed(root: Path, victim: Pat
         link.hardlink_to(victim)
     else:
         link.symlink_to(victim)
-    with pytest.raises(ForbiddenError, match="is a link"):
+    with pytest.raises(ForbiddenError, match="is a symbolic link"):
         init(root)
     assert mode(victim) == 0o600
 
@@ -604,5 +604,5 @@ def test_a_data_directory_elsewhere_is_refused(root: Path) -> None:
     incoming = root / "var" / "lib" / "keystead" / INSTALL_STAGING_DIRECTORY
     incoming.rename(root / "elsewhere")
     incoming.symlink_to(root / "elsewhere")
-    with pytest.raises(ForbiddenError, match="is a link"):
+    with pytest.raises(ForbiddenError, match="is a symbolic link"):
         init(root)

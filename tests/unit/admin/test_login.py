@@ -221,7 +221,7 @@ def test_a_cache_that_others_can_write_to_is_refused(log_in, computer):
     """They could have somebody sign in at a service of theirs."""
     computer.mkdir(parents=True)
     computer.chmod(0o777)
-    with pytest.raises(AssertionError, match="could be replaced there"):
+    with pytest.raises(AssertionError, match="someone else could replace"):
         log_in()
 
 

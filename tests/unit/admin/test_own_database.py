@@ -22,8 +22,8 @@ NAMED = ("--name", "host-a", "--address", "host-a.example:7601")
     ("options", "told"),
     [
         (("--database", "postgresql://db/keys", *NAMED), "cannot be used together"),
-        (("--layout", "containers", *NAMED), "works only with systemd on this host"),
-        (("--root", "image", *NAMED), "works only with systemd on this host"),
+        (("--layout", "containers", *NAMED), "works only with the systemd layout"),
+        (("--root", "image", *NAMED), "works only with the systemd layout"),
         (("--database-password-file", "password", *NAMED), "certificates, not passwords"),
         (("--name", "host-a"), "give --name and --address"),
         (("--name", "host-a", "--address", "[2001:db8::1]:7601"), "a host name or an IPv4 address"),

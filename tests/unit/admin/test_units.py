@@ -41,7 +41,7 @@ def test_units_run_the_program_that_installs_them(host: list[tuple[str, ...]], t
 def test_units_see_no_program_in_a_home_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """They would fail at each start."""
     monkeypatch.setattr(sys, "prefix", str(systemd_units._SANDBOX_HIDDEN_DIRECTORIES[1] / "keystead"))  # noqa: SLF001
-    with pytest.raises(ForbiddenError, match="cannot access a program"):
+    with pytest.raises(ForbiddenError, match="systemd units cannot access"):
         systemd_units.install_units()
     assert not (tmp_path / "units").exists()
 

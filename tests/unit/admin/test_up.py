@@ -105,7 +105,7 @@ def test_each_region_has_a_database_of_its_own(tmp_path: Path) -> None:
     assert databases(directory, both, ONE, OTHER) == {"us-east-1": OTHER}
     with pytest.raises(OperatorError, match="each region needs its own database"):
         databases(directory, both)
-    with pytest.raises(OperatorError, match="the keys of eu-west-1 are stored in a different database"):
+    with pytest.raises(OperatorError, match="the keys of eu-west-1 are not stored in the database that you specified"):
         databases(directory, (), OTHER)
 
 
@@ -201,7 +201,7 @@ def test_a_restored_directory_without_any_root_slot_is_not_started(tmp_path: Pat
     directory = completed(tmp_path, "eu-west-1")
     plan = build_plan(directory, options(tmp_path), 3, 7600)
     (tmp_path / "module-2").mkdir()
-    with pytest.raises(OperatorError, match="no module of eu-west-1 has its root secret"):
+    with pytest.raises(OperatorError, match="eu-west-1 cannot be decrypted, because every module's root secret"):
         check_root_secrets_exist(plan)
     (tmp_path / "module-2" / "root-slot-1").touch()
     check_root_secrets_exist(plan)

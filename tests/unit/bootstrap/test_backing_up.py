@@ -406,7 +406,7 @@ def test_a_backup_is_compared_with_what_followed_it(data: Path, tmp_path: Path) 
     assert find_data_lost_by_restore(manifest, data) == []
     with pytest.raises(OperatorError, match="older than the backup"):
         find_data_lost_by_restore(msgspec.structs.replace(manifest, version=1), data)
-    with pytest.raises(OperatorError, match="dropped since: dddddddddddddddd"):
+    with pytest.raises(OperatorError, match="destroyed after it was taken: dddddddddddddddd"):
         find_data_lost_by_restore(msgspec.structs.replace(manifest, domain_keys=["dd" * 32]), data)
 
 

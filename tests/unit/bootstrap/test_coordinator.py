@@ -82,7 +82,7 @@ def test_with_a_repository_of_something_else(tmp_path: Path) -> None:
     )
     upgrade(tmp_path / "repository.sqlite")
     _keep(tmp_path / "repository.sqlite", forged)
-    with pytest.raises(OperatorError, match="do not form a valid chain"):
+    with pytest.raises(OperatorError, match="version history in the database failed verification"):
         serve(config)
 
 

@@ -132,7 +132,7 @@ def test_older_documents_than_it_has_seen_are_refused(place: Place, tmp_path: Pa
     with open_member(place.medium, place.view, passphrase()):
         pass
     former = DomainDirectory(HostDisk(tmp_path / "former"), place.domain.state.domain_id)
-    with pytest.raises(ForbiddenError, match="newer documents"), open_member(place.medium, former, passphrase()):
+    with pytest.raises(ForbiddenError, match="is older than"), open_member(place.medium, former, passphrase()):
         pass
 
 
@@ -140,7 +140,7 @@ def test_a_token_without_its_promises_is_not_followed(place: Place) -> None:
     """Write access to the documents is not enough to lead the member to a token that no other member promised."""
     view = place.view
     place.documents.publish_installed_token(place.domain.state.version + 1, place.domain.propose(AddDomainKey()), {})
-    with pytest.raises(ForbiddenError, match="cannot install"), open_member(place.medium, view, passphrase()):
+    with pytest.raises(ForbiddenError, match="cannot apply"), open_member(place.medium, view, passphrase()):
         pass
 
 
@@ -197,7 +197,7 @@ def test_a_medium_is_never_overwritten(place: Place, tmp_path: Path) -> None:
         assert place.listed(member, MemberRole.RECOVERY) == place.member
     with pytest.raises(ForbiddenError, match="not empty"), create_member(tmp_path, place.view, passphrase()):
         pass
-    with pytest.raises(NotFoundError, match="no recovery member"), open_member(tmp_path, place.view, passphrase()):
+    with pytest.raises(NotFoundError, match="does not contain"), open_member(tmp_path, place.view, passphrase()):
         pass
 
 

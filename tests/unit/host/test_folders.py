@@ -88,9 +88,9 @@ def test_no_backup_is_unpacked_where_another_user_could_change_it(
     create_backup(data, backup, root_slots=False)
     (theirs / "copy").write_bytes(backup.read_bytes())
     strange(theirs, monkeypatch)
-    with pytest.raises(ForbiddenError, match="could be replaced there"):
+    with pytest.raises(ForbiddenError, match="someone else could replace"):
         inspect_backup(theirs / "copy")
-    with pytest.raises(ForbiddenError, match="could be replaced there"):
+    with pytest.raises(ForbiddenError, match="someone else could replace"):
         restore_to_directory(backup, theirs / "restored", None)
     assert [path.name for path in theirs.iterdir()] == ["copy"]
 
@@ -120,7 +120,7 @@ def test_no_backup_follows_a_link_in_another_users_folder(
     effective.mkdir()
     (theirs / "backups").symlink_to(effective)
     strange(theirs, monkeypatch)
-    with pytest.raises(ForbiddenError, match="is a link"):
+    with pytest.raises(ForbiddenError, match="is a symbolic link"):
         create_backup(data, theirs / "backups" / "keystead.backup", root_slots=False)
     (theirs / "keystead.backup").symlink_to(effective / "new")
     with pytest.raises(ForbiddenError, match="already a file"):
@@ -133,7 +133,7 @@ def test_no_private_key_is_made_where_another_user_could_replace_it(
 ) -> None:
     """The domain would list another user's key as an operator."""
     strange(tmp_path, monkeypatch)
-    with pytest.raises(ForbiddenError, match="could be replaced there"):
+    with pytest.raises(ForbiddenError, match="someone else could replace"):
         generate_key(tmp_path / "ada", "", as_json=False)
     assert not list(tmp_path.iterdir())
 

@@ -92,7 +92,7 @@ def last_device(domain: ModuleDomain) -> tuple[DomainState, str]:
 def test_the_loss_of_customers_keys_has_to_be_accepted(last_device: tuple[DomainState, str]) -> None:
     """They are lost with the last hardware security module that has them."""
     state, last = last_device
-    with pytest.raises(ForbiddenError, match="no other hardware security module has them"):
+    with pytest.raises(ForbiddenError, match="no remaining HSM has a copy of these keys"):
         build_member_removal(state, last, lost=True)
     assert build_member_removal(state, last, lost=True, loses_keys=True).lost
     other = next(one.name for one in state.members if one.name != last)
@@ -105,7 +105,7 @@ def test_a_parked_member_may_have_the_last_customers_keys(
     """A drop removes it from the domain."""
     state, last = last_device
     peers, key = DomainPeers(domain), state.newest_key_id.hex()
-    with pytest.raises(ForbiddenError, match="no other hardware security module has them"):
+    with pytest.raises(ForbiddenError, match="no remaining HSM has a copy of these keys"):
         build_domain_key_drop(state, peers, key, [last])
     assert len(build_domain_key_drop(state, peers, key, [last], loses_keys=True).parked) == 1
 
@@ -162,7 +162,7 @@ def test_what_is_abandoned_is_the_token_in_flight_or_the_named_one(domain: Modul
         "a newcomer"
     )
     assert build_abandon_token_change(state, peers, None, ["newcomer"]).lost == (b"\xab" * 16,)
-    with pytest.raises(FormatError, match="not a hexadecimal hash"):
+    with pytest.raises(FormatError, match="must be a hash in hexadecimal"):
         build_abandon_token_change(state, peers, "a token", [])
     with pytest.raises(FormatError, match="no module"):
         build_abandon_token_change(state, peers, None, ["module-9"])

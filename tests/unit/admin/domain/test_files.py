@@ -94,7 +94,7 @@ def test_documents_of_another_domain_are_refused(parties: Parties, tmp_path: Pat
         read_domain(where(directory, "00" * 32))
     with pytest.raises(OperatorError, match="not a domain id"):
         read_domain(where(directory, "a name"))
-    with pytest.raises(OperatorError, match="no genesis"):
+    with pytest.raises(OperatorError, match="is not a domain directory"):
         read_domain(where(tmp_path / "empty", "00" * 32))
     with pytest.raises(OperatorError, match="only with the domain's id"):
         read_domain(where(directory, None))
