@@ -6,6 +6,9 @@ Each change to a multi-Region key triggers its replication in all regions. Polli
 pending replication picks up interrupted replications and changes by other processes. This process decides nothing:
 modules write the messages and compute the changes, and a repository accepts a change only if the key has not changed
 since it was read.
+
+Records are read durably. If a database failover discarded a rotation that another region had already received, the
+regions could end up with different material under the same version number.
 """
 
 import asyncio
@@ -188,7 +191,7 @@ class Replicator:
         If the key must first be changed locally, the module returns that change instead, and this stores it.
         """
         access = self._regions[region]
-        record = await access.reader.get_record(key_id)
+        record = await access.reader.get_durable_record(key_id)
         if record is None:
             return messages.WriteReplicationResponse(None)
         response = messages.expect_response(
@@ -207,7 +210,7 @@ class Replicator:
             access = self._regions.get(recipient)
             if access is None:
                 raise PeerUnavailable(f"no modules are configured for region {recipient}")
-            record = await access.reader.get_record(key_id)
+            record = await access.reader.get_durable_record(key_id)
             if record is None:
                 return changed
             response = messages.expect_response(

@@ -14,6 +14,7 @@ from keystead.core.protocols.module_session.messages import (
     WriteReplication,
     WriteReplicationResponse,
 )
+from keystead.errors import RepositoryUnavailable
 from keystead.identifiers import Region
 from keystead.services.frontend.replicator import MAX_REPLICATION_ROUNDS, RETRY_INTERVAL_SECONDS, Replicator
 from tests.simulators.loop import simulate
@@ -121,3 +122,25 @@ def test_who_does_not_say_which_keys_have_news_is_asked_again(answer: Response) 
     replicator = Replicator(captured_by(Captured(answer)).access, complaints.append)
     assert not asyncio.run(replicator.schedule_pending_keys())
     assert complaints == ["FormatError: unexpected response from the module to FindPendingReplication"]
+
+
+@pytest.mark.parametrize("region", [NEAR, FAR])
+def test_a_record_that_a_failover_could_discard_is_neither_sent_nor_acknowledged(region, monkeypatch):
+    """The regions could otherwise end up with different material under the same version number."""
+
+    async def fail_to_commit(*_):
+        raise RepositoryUnavailable("the standby does not respond")
+
+    regions = Regions()
+    key = regions.replicated(FAR)
+    regions.done(NEAR, "RotateKeyOnDemand", KeyId=key)
+
+    def count_versions():
+        return [len(asyncio.run(regions.of[name].opened_now(key)).metadata.versions) for name in (NEAR, FAR)]
+
+    with monkeypatch.context() as patch:
+        patch.setattr(regions.access[region].reader, "get_durable_record", fail_to_commit)
+        assert not regions.settle()
+        assert count_versions() == [1, 1]
+    assert regions.settle()
+    assert count_versions() == [2, 2]
