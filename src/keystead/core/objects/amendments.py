@@ -41,7 +41,7 @@ class ObjectMetadataUpdate(msgspec.Struct, frozen=True, array_like=True, gc=Fals
     """Authentication tag over ``description``. Empty if the object was stored without authenticated headers."""
 
     def with_data_key(self, new: StoredDataKey) -> "ObjectMetadataUpdate":
-        """Return this record with a re-encrypted copy of the object's data key added in first place.
+        """Return this record with ``new``, a re-encrypted copy of the data key, at the front of ``data_keys``.
 
         Copies under older versions of the same KMS key are kept, one per version, because a key database restored from
         a backup may lack the newest version.
@@ -61,7 +61,7 @@ decode_metadata_update: Final = _codec.decode
 
 
 def build_metadata_update_marker_path(bucket: str) -> str:
-    """Return the path of the marker object whose presence shows that a bucket has metadata update records."""
+    """Return the path of a flag object, which exists if the metadata of any object in this bucket has been updated."""
     return f"{SYSTEM_BUCKET}/amended/{bucket}"
 
 

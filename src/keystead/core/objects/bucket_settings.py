@@ -33,8 +33,10 @@ _BLOCKED_ENCRYPTION_TYPES: Final = frozenset({"NONE", "SSE-C"})
 def change_setting(bucket: Bucket, operation: str, body: bytes, level: int) -> Bucket:
     """Apply an operation such as PutBucketEncryption to a bucket record, and return the changed record.
 
-    ``level`` is the installation's data format level; the result has no fields that need a higher one. Raises
-    ServiceError for an invalid or unsupported setting, and for one that needs a higher level.
+    During an unfinished upgrade, older Keystead versions must still be able to read the record. The result therefore
+    has only the fields that are allowed at ``level``, the deployment's current data format level.
+
+    Raises ServiceError if the setting is invalid, is unsupported, or cannot be stored until the upgrade is finished.
     """
     changed = SETTING_UPDATER_BY_OPERATION[operation](bucket, body)
     if level >= SETTINGS_FORMAT_LEVEL:

@@ -29,7 +29,7 @@ _MAX_OLD_SEALED_RECORDS_BYTES: Final = 32_768
 authentication service with every request for the bucket.
 """
 _LEGACY_RECORD_FIELD_COUNT: Final = 6
-"""Number of fields that a record has below ``SETTINGS_FORMAT_LEVEL``."""
+"""Number of fields that a record has below ``MIN_DATA_FORMAT_FOR_BUCKET_SETTINGS``."""
 SETTINGS_FORMAT_LEVEL: Final = 4
 
 
@@ -152,7 +152,11 @@ def reencrypt_bucket_record(sealed: bytes, name: str, keys: SealingKeys, randomn
 
 
 def _parse_sealed_copies(sealed: bytes) -> tuple[_SealedBucketRecord, ...]:
-    """Return the encrypted copies of a bucket record, one per generation of the encryption key, newest first."""
+    """Split a stored bucket record (owner, policy and settings) into its ciphertexts, newest first.
+
+    The authentication service rotates the key that encrypts these records. Each ciphertext is under a different version
+    of that key.
+    """
     if sealed[:1] == _FORMAT_SINGLE_KEY:
         return (_SealedBucketRecord(1, sealed[1:]),)
     if sealed[:1] != _FORMAT_ROTATED_KEYS:
@@ -165,7 +169,7 @@ def _parse_sealed_copies(sealed: bytes) -> tuple[_SealedBucketRecord, ...]:
 
 
 def _build_associated_data(generation: int, name: str) -> bytes:
-    """Return the associated data that binds a sealed copy to its key generation and bucket name."""
+    """Return the associated data for encrypting a bucket record: the encryption key's version and the bucket name."""
     return (
         _FORMAT_SINGLE_KEY if generation == 1 else _FORMAT_ROTATED_KEYS + generation.to_bytes(4, "big")
     ) + name.encode()

@@ -149,7 +149,11 @@ def fail_closed_on_unsupported_keys(document: PolicyDocument) -> PolicyDocument:
 
 
 def _strip_unknown_keys_from_deny(statement: Statement, unknown: tuple[str, ...], *, variables: bool) -> Statement:
-    """Return a Deny statement without the conditions and resource limits that cannot be evaluated."""
+    """Return a Deny statement that no longer depends on unsupported condition keys.
+
+    Conditions that use such a key are removed. If a policy variable in ``Resource`` uses one, the resource becomes
+    ``*``.
+    """
     resources = statement.resources
     if resources is not None and _has_unknown_key(_list_variable_keys(resources.texts, variables=variables), unknown):
         resources = PolicyElementValues(("*",))

@@ -13,7 +13,10 @@ _VARY_HEADER_VALUE: Final = "Origin, Access-Control-Request-Headers, Access-Cont
 
 
 def check_cors_rules(document: bytes) -> None:
-    """Raise ServiceError for new CORS rules that Amazon S3 rejects. Object stores differ in what they accept."""
+    """Raise ServiceError for new CORS rules that Amazon S3 would reject.
+
+    This check is not left to the object store behind Keystead, because some object stores accept such rules.
+    """
     rules = parse_document(document).findall("{*}CORSRule")
     if not 0 < len(rules) <= _MAX_RULES:
         raise build_malformed_xml_error()

@@ -39,10 +39,10 @@ _TAG_PATTERN: Final = re.compile(r"[\w .:/=+@-]*")
 
 
 def parse_object_metadata_headers(headers: Mapping[str, str]) -> dict[str, str]:
-    """Return the request headers that describe a new object, including its tags and locks.
+    """Return the request headers that describe a new object, including its tags and Object Lock settings.
 
-    Raises ServiceError: MetadataTooLarge, or InvalidArgument or InvalidTag for a name that the storage service
-    reserves.
+    Raises ServiceError if the user metadata is too large (MetadataTooLarge), a header name is reserved
+    (InvalidArgument), or a tag is reserved or invalid (see ``check_tags``).
     """
     selected_headers = {
         name: value
@@ -75,7 +75,8 @@ def parse_object_metadata_headers(headers: Mapping[str, str]) -> dict[str, str]:
 def is_persistent_header(header: str) -> bool:
     """Whether object stores preserve this header.
 
-    Only such headers may be authenticated with the object; a lost header would make the object unreadable.
+    An object's authentication tag may cover only such headers. If the store dropped a covered header, the object would
+    fail verification and be unreadable.
     """
     return header in _PERSISTENT_HEADERS or header.startswith(_USER_METADATA_PREFIX)
 
@@ -116,7 +117,10 @@ def list_empty_metadata_headers(headers: Mapping[str, str]) -> tuple[str, ...]:
 def merge_copied_object_headers(
     source_headers: Mapping[str, str], request_headers: Mapping[str, str]
 ) -> dict[str, str]:
-    """Return the headers of a copied object that inherits its source's metadata, given the request's headers."""
+    """Return the headers for the destination of a CopyObject that keeps the source's metadata.
+
+    The Object Lock and storage class headers come from the request. All other headers come from the source object.
+    """
     kept = {name: value for name, value in source_headers.items() if not name.startswith(_UNCOPIED_HEADER_PREFIXES)}
     return kept | {name: value for name, value in request_headers.items() if name.startswith(_UNCOPIED_HEADER_PREFIXES)}
 

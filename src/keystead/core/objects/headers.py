@@ -127,11 +127,14 @@ def check_headers(operation: str, headers: Mapping[str, str]) -> None:
         if headers.get(name, "COPY").upper() not in ("COPY", "REPLACE"):
             raise ServiceError("InvalidArgument", f"{name} must be COPY or REPLACE, not {headers[name]}.")
     if headers.get(ENCRYPTION_HEADER) == _ENCRYPTION_ALGORITHMS[1] and KMS_KEY_HEADER in headers:
-        raise ServiceError("InvalidArgument", "Server Side Encryption with AWS KMS managed key requires aws:kms.")
+        raise ServiceError("InvalidArgument", f"To specify a KMS key, set {ENCRYPTION_HEADER} to aws:kms, not AES256.")
 
 
 def check_encryption_algorithm(name: str) -> None:
-    """Raise ServiceError NotImplemented for an algorithm that only Amazon S3 has, InvalidArgument for any other."""
+    """Raise ServiceError unless the server-side encryption algorithm is ``aws:kms`` or ``AES256``.
+
+    The error code is NotImplemented for Amazon S3's other algorithms, and InvalidArgument for an unknown name.
+    """
     if name not in _ENCRYPTION_ALGORITHMS:
         code = "NotImplemented" if name in SERVER_SIDE_ENCRYPTIONS else "InvalidArgument"
         raise ServiceError(code, f"Server-side encryption must be aws:kms or AES256, not {name}.")
@@ -174,5 +177,5 @@ def merge_query_headers(headers: Mapping[str, str], query_headers: Iterable[tupl
         if _HEADER_NAME_PATTERN.fullmatch(name) is None or _HEADER_VALUE_PATTERN.fullmatch(value) is None:
             raise ServiceError("InvalidArgument", "A header in the query string contains invalid characters.")
         if (name, value) != _EMPTY_BODY_CHECKSUM and complete.setdefault(name, value) != value:
-            raise ServiceError("InvalidArgument", f"The request has the header {name} with two values.")
+            raise ServiceError("InvalidArgument", f"The request specifies two different values for the header {name}.")
     return complete

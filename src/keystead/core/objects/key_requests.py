@@ -90,7 +90,10 @@ def build_decrypt_request(name: ObjectName, data_key: StoredDataKey) -> KeyReque
 
 
 def _needs_manifest(request: ObjectRequest) -> bool:
-    """Whether a request that reads no content still needs the data key, to decrypt the object's list of parts."""
+    """Whether a HeadObject or GetObjectAttributes request asks about the parts of a multipart object.
+
+    The list of parts is encrypted, so such a request needs the object's data key.
+    """
     if request.operation.name == "GetObjectAttributes":
         return PARTS_ATTRIBUTE in parse_requested_attributes(request.headers)
     return "partNumber" in request.parameters

@@ -53,7 +53,7 @@ def compute_stream_plaintext_size(stored: int) -> int:
     """Return the size of a stream's plaintext; raises FormatError if no stream has this size."""
     size = stored - STREAM_HEADER_BYTES - AUTH_TAG_BYTES * max(1, -(-stored // SEGMENT_BYTES))
     if size < 0 or compute_encrypted_stream_size(size) != stored:
-        raise FormatError("the size is not valid for an encrypted stream")
+        raise FormatError(f"an encrypted part of an object cannot be {stored} bytes long")
     return size
 
 
@@ -71,7 +71,10 @@ def _compute_overhead(size: int) -> int:
 
 
 def compute_plaintext_size(stored: int) -> int | None:
-    """Return the size of the plaintext of a stored object; None if no object has this size."""
+    """Return an object's plaintext size, given its encrypted size ``stored``.
+
+    Returns None if no plaintext encrypts to exactly ``stored`` bytes.
+    """
     size = stored - _compute_overhead(0)
     for _ in range(_MAX_SIZE_ITERATIONS):  # the overhead is a four-thousandth of the size, so this converges quickly
         if size < 0:
@@ -114,10 +117,10 @@ def build_trailer(parts: Sequence[Part], manifest: bytes) -> bytes:
 def decode_manifest(content: bytes, size: int) -> tuple[Part, ...]:
     """Decode the list of an object's parts; raises FormatError unless they add up to the object's size."""
     if not content or len(content) % _MANIFEST_ENTRY.size:
-        raise FormatError("the manifest is empty or has a partial entry")
+        raise FormatError("the multipart object's list of parts is empty or truncated")
     parts = tuple([Part(*entry) for entry in _MANIFEST_ENTRY.iter_unpack(content)])
     if sum(part.size for part in parts) != size:
-        raise FormatError("the parts in the manifest do not add up to the object's size")
+        raise FormatError("the sizes of the multipart object's parts do not add up to the object's size")
     return parts
 
 

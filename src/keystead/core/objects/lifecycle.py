@@ -36,7 +36,11 @@ class TagFilter(msgspec.Struct, frozen=True, gc=False):
 
 
 def check_lifecycle_rules(document: bytes) -> None:
-    """Raise ServiceError for new rules that Amazon S3 rejects. A store that accepts them might delete objects early."""
+    """Raise ServiceError for new lifecycle rules that Amazon S3 would reject.
+
+    The object store behind Keystead might accept such a rule, for example an expiration after 0 days, and then delete
+    objects too early.
+    """
     seen: set[str] = set()
     for rule in parse_document(document).iterfind("{*}Rule"):
         rule_id, status = rule.findtext("{*}ID", ""), rule.findtext("{*}Status", "")
@@ -46,14 +50,17 @@ def check_lifecycle_rules(document: bytes) -> None:
             raise ServiceError("InvalidArgument", f"Two rules have the ID {rule_id}. Give each rule its own ID.")
         seen.add(rule_id)
         if status not in ("Enabled", "Disabled"):
-            raise ServiceError("MalformedXML", "Each rule must have the Status Enabled or Disabled.")
+            raise ServiceError("MalformedXML", "The Status of each lifecycle rule must be Enabled or Disabled.")
         for days in [element for path in _DELETION_DAYS_PATHS for element in rule.iterfind(path)]:
             if _POSITIVE_INTEGER_PATTERN.fullmatch(days.text or "") is None:
                 raise ServiceError("InvalidArgument", f"{get_local_name(days)} in a rule must be a positive integer.")
 
 
 def find_tag_filters(document: bytes) -> list[TagFilter]:
-    """Return the filters of the enabled rules that test tags. An empty document has no rules."""
+    """Return the filter of each enabled lifecycle rule that selects objects by tag.
+
+    ``document`` may be empty, which means that the bucket has no rules.
+    """
     filters = [
         TagFilter(
             rule.findtext("{*}ID", ""),

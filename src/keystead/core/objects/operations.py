@@ -184,9 +184,10 @@ _SUBRESOURCES: Final = frozenset(subresource for _, _, subresource in OPERATIONS
 
 
 def find_operation(scope: Scope, method: str, parameters: Collection[str], *, has_source: bool) -> ObjectOperation:
-    """Return the S3 operation that matches a request and the names of its query parameters.
+    """Return the S3 operation that a request selects. ``parameters`` holds the names in its query string.
 
-    Raises ServiceError NotImplemented for a subresource, a parameter or a combination that is not in the table.
+    Raises ServiceError NotImplemented if ``OPERATIONS`` does not list the request's subresource, one of its parameters,
+    or their combination.
     """
     subresources = _SUBRESOURCES.intersection(parameters)
     subresource = "&".join(subresources)  # the table has none with several

@@ -90,7 +90,11 @@ def parse_s3_request(method: str, path: bytes, query: bytes, headers: Mapping[st
 
 
 def check_bucket_name(bucket: str) -> None:
-    """Raise ServiceError InvalidBucketName, or AccessDenied for the service's own bucket."""
+    """Raise ServiceError if clients cannot use this bucket name.
+
+    The error code is InvalidBucketName for a malformed name, and AccessDenied for the storage service's internal
+    bucket.
+    """
     if _BUCKET_NAME_PATTERN.fullmatch(bucket) is None:
         raise ServiceError("InvalidBucketName", "The specified bucket is not valid.")
     if bucket == SYSTEM_BUCKET:
