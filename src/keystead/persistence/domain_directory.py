@@ -43,12 +43,15 @@ def publish_genesis(disk: Disk, encoded: bytes) -> None:
 
 
 def publish_format_level(disk: Disk, level: int) -> None:
-    """Durably write the current format level."""
+    """Durably write the file that tells this host's services which data formats they may write (the format level)."""
     _write_if_changed(disk, FORMAT_LEVEL_FILE, b"%d" % level)
 
 
 def read_format_level(disk: Disk) -> int:
-    """Return the published format level, or the oldest level if none was published."""
+    """Return the number that says which data formats services may write, from its file in the domain directory.
+
+    Returns the oldest format level if the file does not exist yet.
+    """
     found = disk.read(FORMAT_LEVEL_FILE)
     return int(found) if found is not None and found.isdigit() else MIN_SUPPORTED_FORMAT_LEVEL
 
@@ -84,12 +87,15 @@ class DomainDocuments:
 
     @property
     def installing_token(self) -> bytes | None:
-        """The most recent domain token whose installation was started, finished or not; None if there is none."""
+        """The domain token that the coordinator most recently began to install on the security modules, or None.
+
+        The token is still returned after its installation has finished.
+        """
         return self._disk.read(INSTALLING_TOKEN_FILE)
 
     @property
     def format_level(self) -> int:
-        """The current format level."""
+        """The number that determines the newest data formats that this deployment's services may write."""
         return read_format_level(self._disk)
 
     def token(self, version: int) -> bytes | None:
@@ -97,7 +103,10 @@ class DomainDocuments:
         return self._disk.read(format_token_file_name(version))
 
     def promises(self, version: int, members: Iterable[ModuleId]) -> dict[ModuleId, bytes]:
-        """Return these modules' stored promises to install a domain token version, without verifying signatures."""
+        """Return the stored messages in which these security modules committed to installing this domain version.
+
+        The signatures are not verified.
+        """
         found = {member: self._disk.read(format_install_promise_file_name(version, member)) for member in members}
         return {member: promise for member, promise in found.items() if promise is not None}
 
@@ -115,12 +124,12 @@ class DomainDirectory:
         """
         encoded = disk.read(GENESIS_FILE)
         if encoded is None:
-            raise NoDomain("there is no genesis in the domain directory")
+            raise NoDomain("there is no genesis file (the domain's initial state) in the domain directory")
         self._disk = disk
         self.genesis = encoded
         self._state = genesis.verify_genesis(encoded)
         if self._state.domain != pin:
-            raise NotPinned("the genesis in the domain directory does not belong to the pinned domain")
+            raise NotPinned("the domain directory belongs to a different domain than the one in the configuration")
         self._hash: bytes = self._state.domain
         self.token: bytes | None = None
         """The newest token; None at version 0."""
@@ -128,7 +137,7 @@ class DomainDirectory:
 
     @property
     def domain(self) -> DomainId:
-        """The domain ID."""
+        """The ID of the cryptographic domain (group of security modules) that the directory describes."""
         return self._state.domain_id
 
     @property
@@ -138,7 +147,7 @@ class DomainDirectory:
 
     @property
     def hash(self) -> bytes:
-        """The hash of the newest domain token, or the domain's id at version 0."""
+        """The hash of the newest domain token. If the domain has no token yet, this is the domain ID."""
         return self._hash
 
     @property
@@ -155,15 +164,18 @@ class DomainDirectory:
         yield from _verify_next_tokens(self._disk, state, state.domain)
 
     def read_install_promises(self, predecessor: DomainState, successor: VerifiedNextToken) -> tuple[bytes, ...]:
-        """Return the modules' signed promises to install this domain token, which show that it is the valid one."""
+        """Return the signed messages in which the security modules committed to installing ``successor``.
+
+        They prove that no other domain token can be installed as that version of the domain.
+        """
         members = sorted(get_members_that_must_promise_install(predecessor, successor))
         return tuple(DomainDocuments(self._disk).promises(successor.state.version, members).values())
 
     def refresh(self) -> None:
         """Read and verify new domain tokens, and advance to the newest valid one.
 
-        An invalid token, or one that lacks the modules' promises to install it, raises a Refusal. The valid tokens
-        before it are still accepted.
+        Raises a Refusal if a token is invalid, or if the security modules have not signed their commitment to install
+        it. The valid tokens before that one are still accepted.
         """
         for _, successor in _verify_next_tokens(self._disk, self._state, self._hash):
             self._state, self._hash, self.token = successor.state, successor.hash, successor.encoded

@@ -66,8 +66,8 @@ SELECT_MEMBER_INSTALLATIONS: Final = "SELECT member, installed FROM domain_insta
 async def is_database_unused(database: Database, unfinished: DomainId | None) -> bool:
     """Whether the database is empty, so that a new Keystead installation may be created in it.
 
-    ``unfinished`` is the domain that an interrupted first start created. That domain's rows are deleted before the
-    check, unless the database contains keys.
+    If an earlier setup was interrupted, pass the ID of its domain as ``unfinished``. That domain's rows are deleted
+    before the check, unless the database contains keys.
     """
 
     async def work(transaction: Transaction) -> bool:
@@ -160,7 +160,7 @@ async def _save_submitted_token(submission: TokenSubmission, transaction: Transa
     try:
         await transaction.execute(UPSERT_PENDING_SUBMISSION, values)
     except ConstraintViolation:
-        raise ConflictError("another token was accepted after the same predecessor") from None
+        raise ConflictError(f"a different domain token was already accepted as version {position.version}") from None
 
 
 async def _set_installation_stage(transaction: Transaction, token: bytes, stage: InstallationStage) -> None:

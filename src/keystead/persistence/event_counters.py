@@ -139,9 +139,10 @@ def _build_single_key_ranking(database: sqlite3.Connection, parameters: Mapping[
 
 
 def _rank_keys(database: sqlite3.Connection, parameters: Mapping[str, object], slots: range) -> tuple[Ranking, int]:
-    """Return the keys with the most events, and the time from which events were counted.
+    """Return the KMS keys with the most audit events, and the time from which events were counted.
 
-    That time is 0 unless the query reached MAX_COUNTERS_PER_QUERY, in which case its oldest time slots are omitted.
+    A query reads at most MAX_COUNTERS_PER_QUERY counters, and leaves out the oldest events if it would need more. The
+    returned time is 0 if nothing was left out.
     """
     bounded = {**parameters, "first": slots[0], "last": slots[-1], "limit": MAX_COUNTERS_PER_QUERY}
     omitted = database.execute(_SELECT_TIME_SLOT_AT_COUNTER_LIMIT, bounded).fetchone()

@@ -131,7 +131,7 @@ class EventIndex:
         return None if row is None else TrailPosition(*row)
 
     def get_time_range(self, module: ModuleId, account: str) -> tuple[int, int]:
-        """Return the start and end of the time range that the index covers for an account at a module.
+        """Return the period for which the index has the audit events that one module recorded for an account.
 
         The start is 0 if the index has all of the account's events. The end is the time of the module's last indexed
         event.
@@ -248,9 +248,10 @@ class EventIndex:
         return 0 if found is None else int(found[0])
 
     def find_record_number_at(self, module: ModuleId, account: str, time: int) -> int:
-        """Return the sequence number of the account's last audit record at or before this time.
+        """Return an upper bound on the sequence numbers of the account's audit records up to this time.
 
-        If that is the account's newest record, the result may be any higher number instead.
+        If the account has later records, the bound is exactly the number of the last record up to this time. Otherwise
+        the bound may exceed all existing numbers.
         """
         known = self._find_account_id(module, account)
         low, high = 0, _MAX_INTEGER
@@ -299,9 +300,9 @@ class EventIndex:
         return totals if newest_uncounted is None else replace(totals, since=max(totals.since, newest_uncounted[0] + 1))
 
     def upgrade_older_records(self) -> bool:
-        """Add the next batch of records from an index of schema version 1 to the event counters.
+        """Update the event counters with one batch of audit records that have not been counted yet.
 
-        Version 1 had no counters. Returns False if no such records were left.
+        Such records were indexed under schema version 1, which had no counters. Returns False if none were left.
         """
         found = self._database.execute(
             "SELECT accounts.id, module, uncounted FROM accounts JOIN trails ON trails.id = trail "

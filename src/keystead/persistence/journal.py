@@ -84,9 +84,9 @@ class SqlJournal:
                 yield entry
 
     async def read_changes_after(self, position: int) -> AsyncIterator[bytes]:
-        """Yield the changes that are not in the journal yet, then those in the entries after a position.
+        """Yield all key changes that were committed after this journal position. A change may be yielded twice.
 
-        A change may be yielded twice.
+        Changes that are still waiting to be appended to the journal come first, followed by those in journal entries.
         """
         # Read the pending changes first. In the other order, a change would be missed if a coordinator moved it into
         # the journal between the two reads.

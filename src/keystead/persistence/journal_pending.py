@@ -51,9 +51,10 @@ async def execute_journal_statements(statements: list[Statement], transaction: T
 
 
 def require_change_recorded(row_counts: list[int]) -> None:
-    """Raise ChangesStopped if the statement that records a change in the journal inserted no row.
+    """Check the row counts of the SQL statements from ``build_statements``, and raise if any count is 0.
 
-    That happens while writes are blocked because the database has lost committed changes.
+    The statements insert nothing while writes are blocked after a data loss in the database. The exception is
+    ``ChangesStopped``.
     """
     if not all(row_counts):
         raise ChangesStopped("writes are blocked because the database has lost committed changes: see keystead status")

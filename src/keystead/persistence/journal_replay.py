@@ -17,8 +17,10 @@ async def replay_change(content: bytes, transaction: Transaction) -> None:
     """Apply an encoded change, without recording it in the journal.
 
     The change was already acknowledged to a client, so it is applied even if it exceeds a quota or is encrypted under a
-    domain key that accepts no new records. A domain key rotation re-encrypts such records later. Raises FormatError,
-    and ConflictError or DuplicateError if the stored records are not the ones that the change replaces.
+    domain key that accepts no new records. A domain key rotation re-encrypts such records later.
+
+    Raises FormatError if the change cannot be decoded. Raises ConflictError or DuplicateError if the stored records are
+    not the ones that the change replaces.
     """
     match CHANGE_CODEC.decode(content):
         case KeyChangesEvent(change):
@@ -40,7 +42,10 @@ async def _register_domain_keys(keys: Sequence[KeyChange], transaction: Transact
 
 
 async def _replay_rewrap(key: KeyChange, transaction: Transaction) -> None:
-    """Replay the re-encryption of a key. Skip it if the key has changed since; a rotation will re-encrypt it again."""
+    """Store a key's re-encrypted records again, unless the key has changed since they were created.
+
+    Nothing is lost in that case, because a domain key rotation will re-encrypt the key's current records.
+    """
     values = (key.head, sha256(key.head), key.head_domain_key, key.key_id, key.account, key.region, key.replaces)
     if await transaction.execute(build_metadata_update_sql(1), values):
         for token in key.tokens:

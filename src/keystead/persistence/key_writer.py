@@ -167,7 +167,7 @@ async def require_writable_domain_key(domain_key: DomainKeyId, transaction: Tran
     """
     rows = await transaction.fetch_locked(SELECT_IS_DOMAIN_KEY_WRITABLE, (domain_key,))
     if not rows or rows[0][0] != 1:
-        raise FencedError("the domain key takes no new records")
+        raise FencedError("key records that are encrypted under this domain key can no longer be written")
 
 
 async def _put_key(key: KeyChange, max_keys: int, recording: list[Statement], transaction: Transaction) -> None:

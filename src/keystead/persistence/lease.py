@@ -77,7 +77,7 @@ class LeaseGuardedDatabase(database.Database):
                 continue  # nobody can take over either
 
     async def fetch(self, statement: str, values: Sequence[database.Value] = ()) -> database.Rows:
-        """Return the rows of a quick query on the underlying database."""
+        """Run a short read-only query and return its rows. Reading does not require the lease."""
         return await self._shared.fetch(statement, values)
 
     async def fetch_durable(self, statement: str, values: Sequence[database.Value] = ()) -> database.Rows:
@@ -121,10 +121,7 @@ class LeaseGuardedDatabase(database.Database):
         return bool(taken)
 
     async def _renew(self) -> bool:
-        """Renew the lease, and return whether this process still holds it.
-
-        If no other host competes for the lease, it is only read.
-        """
+        """Return whether this process still holds the lease, and renew the lease if other hosts compete for it."""
         if self._is_contended:
             return bool(await self._execute(RENEW_LEASE_SQL, self._name, self._epoch))
         return (await self._read_lease())[0] == self._epoch

@@ -189,7 +189,7 @@ async def _store_lost_change_batch(
     newest = await read_newest(transaction)
     has_same_epoch = (0 if newest is None else newest.epoch) == (0 if compared is None else compared.epoch)
     if not has_same_epoch or await contains_checkpoint(transaction, missing):
-        raise ConflictError("the database's journal changed after it was compared with the copy")
+        raise ConflictError("the database's change journal was modified during the check for lost changes: try again")
     outstanding = [lost for lost in batch if not await transaction.fetch(_SELECT_IS_RECOVERED, (lost.digest,))]
     for lost in outstanding:
         values = (lost.digest, lost.position, lost.ordinal, lost.time, reporter, lost.content)
@@ -229,10 +229,10 @@ async def count_changes_by_key(database: Queries) -> Counter[KeyId]:
 
 
 async def recover_changes(database: Database, report_progress: Callable[[int], None] = lambda _: None) -> int:
-    """Reapply every lost change that does not conflict with the stored records, and return their number.
+    """Reapply the changes that the database has lost, and return how many were reapplied.
 
-    A change conflicts if its key has changed since, or if an earlier change is missing. It then stays in
-    ``lost_changes``. Can be interrupted and repeated. Raises RepositoryUnavailable.
+    A change is skipped, and stays in the table ``lost_changes``, if its key has been modified since or if an earlier
+    change is missing. The call can safely be interrupted and repeated. Raises RepositoryUnavailable.
     """
     remaining, recovered = await count_changes_by_key(database), 0
     async for page in list_lost_changes(database):

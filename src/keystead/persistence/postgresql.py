@@ -96,7 +96,7 @@ class PostgresqlDatabase(database.Database):
             self._writers.put_nowait(writer)
 
     async def scan(self, statement: str, values: Sequence[database.Value] = ()) -> database.Rows:
-        """Return the rows of a query that may take long."""
+        """Run a potentially slow query, with a longer timeout than ``fetch``, and return its rows."""
         return await self._fetch(statement, values, SCAN_TIMEOUT_SECONDS)
 
     async def write(self, work: database.TransactionWork[T], contended: Hashable = None) -> T:
@@ -210,7 +210,11 @@ class _PooledConnection(asyncpg.Connection):  # type: ignore[misc]  # asyncpg ha
 
 
 async def _skip_connection_reset(_: Connection) -> None:
-    """Skip the pool's reset of a released connection, which costs a round trip. Its settings never change."""
+    """Do nothing when a connection returns to the pool, instead of asyncpg's default reset.
+
+    That reset costs a round trip. It is unnecessary, because Keystead never changes a connection's settings after
+    opening it.
+    """
 
 
 _MAX_REPLICA_POLLS: Final = 10
@@ -256,7 +260,10 @@ class _NumberedTransactionRunner:
         """The result of the last transaction, while it is unknown whether that transaction was committed."""
 
     def reset(self) -> None:
-        """Forget an earlier transaction whose commit is in doubt, so that the next write is not taken for its retry."""
+        """Prepare for a new write, by forgetting any earlier transaction whose outcome is unknown.
+
+        Otherwise ``run`` would treat the new write as a retry of that transaction.
+        """
         self._in_doubt = None
 
     async def run(self, work: database.TransactionWork[T], connection: Connection) -> T:
@@ -372,9 +379,9 @@ SET tcp_user_timeout = '15s';
 def build_connect_options(url: str) -> dict[str, Any]:
     """Return asyncpg's connection arguments for a URL; raises OperatorError.
 
-    Defaults apply only to settings that the URL and the environment leave open. A remote server is verified against the
-    host's root certificates, unless the URL sets ``sslmode``. Of several servers, the one that accepts writes is used.
-    The URL may specify the ``pool_mode`` of a PgBouncer in between.
+    Settings in the URL or in the environment override the defaults. By default, a remote server's certificate is
+    verified against this host's root certificates; ``sslmode`` changes that. If the URL lists several servers, the one
+    that accepts writes is used. If the connection goes through PgBouncer, the URL may specify its ``pool_mode``.
     """
     try:
         parts = urlsplit(url)
@@ -541,7 +548,7 @@ async def connect(url: str) -> Connection:
     except ssl.SSLError as error:
         raise OperatorError(
             f"the database server's certificate cannot be verified: {error.reason}",
-            "see docs/how-to/postgresql.md for sslmode and sslrootcert",
+            "check sslmode and sslrootcert in the database URL: see docs/how-to/postgresql.md",
         ) from None
     except (*_TRANSIENT_ERRORS, asyncpg.PostgresError) as error:
         if "rejected SSL upgrade" in str(error):  # asyncpg has no type for it
@@ -577,7 +584,10 @@ async def undo_upgrade(url: str) -> bool:
 
 
 async def _change_schema(url: str, scripts_after: Callable[[list[str]], list[str]]) -> bool:
-    """Atomically run the migration scripts for the installed revisions; return whether there were any."""
+    """Migrate the schema in one transaction, and return whether anything changed.
+
+    ``scripts_after`` receives the database's current schema revisions, and returns the SQL scripts to run.
+    """
     connection = await connect(url)
     try:
         async with connection.transaction():

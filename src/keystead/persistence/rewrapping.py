@@ -94,7 +94,7 @@ AND keys.head_hash = new.column7
 def build_replaced_keys_query(keys: int) -> str:
     """Return a query that selects, in one row, the IDs of the keys whose metadata record has the expected hash.
 
-    Its parameters are ``keys`` pairs of a key ID and a hash.
+    ``keys`` is the number of keys to check. The query takes two parameters for each key: its ID and the expected hash.
     """
     return f"""
 SELECT group_concat(keys.key_id, ' ') FROM (VALUES {_build_placeholders(keys, "TEXT", "BLOB")}) AS new
@@ -145,7 +145,10 @@ class SqlRemainingKeysReader(repository.RemainingKeysReader):
         return repository.RemainingKeyCounts(live, left_behind)
 
     async def _count_in_batches(self, statement: str, values: Callable[[KeyId], Sequence[Value]]) -> int:
-        """Count keys in batches. ``values`` returns the query parameters for the batch after a key."""
+        """Run a counting query for one batch of keys after another, and return the total.
+
+        ``values`` receives the last key ID of the previous batch, and returns the query's parameters.
+        """
         total, count, after = 0, KEYS_PER_COUNT_QUERY, KeyId("")
         while count == KEYS_PER_COUNT_QUERY:
             ((count, after),) = await self._database.scan(statement, values(after))
@@ -190,7 +193,10 @@ async def _rewrap(
     recorder: ChangeRecorder,
     transaction: Transaction,
 ) -> repository.RewrapResult:
-    """Store rewrapped records; return the number of replaced keys, and whether other writers are waiting."""
+    """Write key records that were re-encrypted under a new domain key to the database.
+
+    Returns how many keys were updated, and whether other writers are waiting for the database.
+    """
     changed = [(rewrapped, rewrapped.change) for rewrapped in moved if rewrapped.change is not None]
     named = {change.head_domain_key for _, change in changed}
     for domain_key in named.union(*({token.domain_key for token in change.tokens} for _, change in changed)):
@@ -214,9 +220,10 @@ async def _rewrap(
 async def _replace_batch(
     changed: Sequence[tuple[repository.RewrapOutcome, KeyChange]], transaction: Transaction
 ) -> set[KeyId]:
-    """Replace the metadata and tokens of the keys that are unchanged since they were listed; return their ids.
+    """Store the re-encrypted metadata and key material of a batch of keys, and return the IDs of the updated keys.
 
-    Raises ConflictError if a token of such a key has changed.
+    A key is skipped if its metadata has changed since it was listed. Raises ConflictError if only its stored key
+    material has changed.
     """
     heads: list[Any] = []
     for outcome, change in changed:
@@ -241,7 +248,7 @@ async def _replace_batch(
 async def _find_replaced_keys(
     changed: Sequence[tuple[repository.RewrapOutcome, KeyChange]], transaction: Transaction
 ) -> set[KeyId]:
-    """Return the keys whose update succeeded: those whose stored metadata record has the hash of the new one."""
+    """Return the IDs of the keys whose re-encrypted metadata is now in the database, by comparing hashes."""
     values: list[Any] = []
     for outcome, change in changed:
         values += (outcome.listed.key_id, sha256(change.head))

@@ -66,7 +66,10 @@ def list_upgrade_scripts(installed: Sequence[str], known: Sequence[SchemaMigrati
 
 
 def list_downgrade_scripts(installed: Sequence[str], downgrades: Sequence[SchemaMigration]) -> list[str]:
-    """Return the scripts that downgrade the schema to the oldest revision; none if there is no newer revision."""
+    """Return the SQL scripts that undo the schema changes of an unfinished upgrade.
+
+    They restore the oldest revision in ``installed``. The list is empty if there is nothing to undo.
+    """
     later = (
         [revision.script for revision in reversed(downgrades) if revision.id > installed[0]] if installed[1:] else []
     )

@@ -34,17 +34,20 @@ FINGERPRINT_BYTES: Final = _HEADER_BYTES_BY_FORMAT[_KEY_ID_FILE_FORMAT_BYTE] + N
 
 
 def format_sealed_file_name(name: str) -> str:
-    """Return the name of the file that holds the encrypted store ``name``."""
+    """Return the name of an encrypted file on disk, ``NAME.sealed``."""
     return f"{name}.sealed"
 
 
 def format_key_file_name(name: str) -> str:
-    """Return the name of the file that holds the first encryption key of the store ``name``."""
+    """Return ``NAME.key``, the name of the file with the key that ``NAME.sealed`` is initially encrypted under."""
     return f"{name}.key"
 
 
 def list_key_file_names(name: str) -> tuple[str, str]:
-    """Return the names of a store's two key files. Each key rotation writes the one that is not in use."""
+    """Return the names of the two files that can hold the encryption key of ``NAME.sealed``.
+
+    Key rotations alternate between the two, so that a new key never overwrites the key in use.
+    """
     return format_key_file_name(name), f"{name}.key-2"
 
 
@@ -83,11 +86,17 @@ class SealedFile:
 
     @property
     def key(self) -> Secret:
-        """The key that the file is sealed under; raises SealError, FormatError."""
+        """The key that the file is encrypted under.
+
+        Raises SealError if the key is missing, and FormatError if the key or the file is damaged.
+        """
         return self.read_sealed_and_key()[1]
 
     def read_sealed_and_key(self) -> tuple[bytes | None, Secret]:
-        """Return the encrypted bytes of the file, and the key that decrypts them; raises SealError, FormatError."""
+        """Return the encrypted bytes of the file, and the key that decrypts them.
+
+        Raises SealError if the key is missing, and FormatError if the key or the file is damaged.
+        """
         while True:
             sealed = self.sealed
             try:
@@ -111,7 +120,10 @@ class SealedFile:
         return self._keyed if sealed is None else sealed[:1] == _KEY_ID_FILE_FORMAT_BYTE
 
     def read(self) -> bytes | None:
-        """Return the content, None if there is none yet; raises SealError, FormatError if it was tampered with."""
+        """Return the decrypted content, or None if the file does not exist yet.
+
+        Raises SealError or FormatError if the file was tampered with.
+        """
         sealed = self.read_sealed()
         return None if sealed is None else self.unseal(sealed)
 
@@ -121,9 +133,10 @@ class SealedFile:
         return self._last_content
 
     def unseal(self, sealed: bytes) -> bytes:
-        """Return the content of a sealed file, such as one from another host.
+        """Decrypt the bytes of a sealed file, such as one from another host.
 
-        Raises UnknownSealingKey if this host does not have its key, SealError, FormatError.
+        Raises UnknownSealingKey if this host does not have the file's key. Raises SealError or FormatError if the bytes
+        were tampered with.
         """
         return unseal_file(sealed, self.get_key_for(sealed), self._label)
 
@@ -144,7 +157,7 @@ class SealedFile:
         )
 
     def is_sealed_under(self, key: Secret) -> bool:
-        """Whether the file's header has the ID of this key."""
+        """Whether the file is encrypted under this key, according to the key ID in its header."""
         sealed = self.sealed
         return (
             sealed is not None
@@ -153,12 +166,13 @@ class SealedFile:
         )
 
     def save_under_new_key(self, content: bytes, *, after: int = 0, key: Secret | None = None) -> None:
-        """Durably replace the content and the key, and destroy the old key. The new generation exceeds ``after``.
+        """Durably store new content under a new encryption key, and destroy the old key.
 
-        The new key is ``key`` if given, and random otherwise.
+        The new key is ``key`` if given, and random otherwise. The file's new generation (version number) is greater
+        than the number passed as ``after``.
 
-        If this is interrupted, the file has either the old or the new content and can be opened. Call
-        ``destroy_old_key`` then.
+        An interrupted call leaves a readable file with either the old or the new content. After such an interruption,
+        call ``destroy_old_key``.
         """
         before, key = self.sealed, key or Secret.random(KEY_BYTES, self._randomness)
         generation = self._compute_next_generation(max(self.parse_generation(before), after), is_keyed=True)
@@ -189,7 +203,10 @@ class SealedFile:
         """
         self.validate(unseal_file(sealed, key or self.get_key_for(sealed), self._label))
         if self.parse_generation(sealed) >= MAX_GENERATION:
-            raise FormatError(f"the sealed file's generation number {self.parse_generation(sealed)} is too high")
+            raise FormatError(
+                f"the encrypted file from another host was rejected: its generation number "
+                f"{self.parse_generation(sealed)} must be below {MAX_GENERATION}"
+            )
         if key is not None:
             if not has_key_id(sealed):
                 raise SealError("cannot change the key of a sealed file that has no key ID in its header")
@@ -208,10 +225,10 @@ class SealedFile:
             self._disk.remove(spare)
 
     def _compute_next_generation(self, present: int, *, is_keyed: bool) -> int:
-        """Return the file's next generation number.
+        """Return the generation (version number) for the next write of the file.
 
-        A file that was created before format 3 stays at 0 until it is shared, so that it never counts as newer than
-        another host's file.
+        For a file that an older Keystead version created (file format 1), the number stays 0 until the file is shared
+        with other hosts. Such a file therefore never counts as newer than another host's.
         """
         return present + 1 if present or (self._keyed and is_keyed) else 0
 
@@ -246,7 +263,7 @@ class SealedFile:
         return known[1]
 
     def _find_key(self, wanted_id: bytes) -> Secret:
-        """Return the sealing key with this ID, or the store's first key if the ID is empty."""
+        """Read the encryption key with this ID from the key files. An empty ID selects the key in ``NAME.key``."""
         if not wanted_id:
             key = self._read_key(format_key_file_name(self._name))
             if key is None:
@@ -281,7 +298,10 @@ def compute_fingerprint(sealed: bytes) -> bytes:
 
 
 def unseal_file(sealed: bytes, key: Secret, label: Label) -> bytes:
-    """Return the content of a sealed file; raises SealError, FormatError if it was not made with this key."""
+    """Decrypt the bytes of a sealed file.
+
+    Raises SealError or FormatError if they are damaged or were not encrypted under this key.
+    """
     header = _extract_header(sealed)
     # The file and key may come from another host. If a key with the wrong size or ID were stored, this host would not
     # find it again after a restart.

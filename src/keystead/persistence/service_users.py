@@ -54,15 +54,16 @@ def locate_credentials(public_directory: Path, service: str) -> Path:
 
 
 def locate_certificate(public_directory: Path, service: str) -> Path:
-    """Return the file with only the certificate of a service."""
+    """Return the path of a service's database client certificate. This file does not contain the private key."""
     return public_directory / CREDENTIALS_DIRECTORY / f"{service}.crt"
 
 
 def find_service_database_user(servers_file: Path, shared_certificate: Path) -> tuple[str, Path] | None:
     """Return the service's own database user and credentials file; None if per-service users are not active yet.
 
-    Until they are, all services of a host share one certificate. The service's name is taken from the directory of that
-    certificate's path in its database URL, so that switching to per-service users needs no configuration change.
+    Until they are active, all services of a host use the same client certificate. Each service's database URL points to
+    that certificate in a directory named after the service. This function takes the service's name from that directory,
+    so that switching to per-service users needs no configuration change.
     """
     service, public_directory = shared_certificate.parent.name, servers_file.parent
     if service not in DATABASE_SERVICES or not (public_directory / SERVICE_USERS_ACTIVE_MARKER_FILE).exists():
@@ -71,7 +72,10 @@ def find_service_database_user(servers_file: Path, shared_certificate: Path) -> 
 
 
 def build_grant_script(tables: Collection[str]) -> str:
-    """Return one statement that creates the users and grants exactly their privileges on the existing tables."""
+    """Return a SQL ``DO`` block that creates the services' database users and sets their privileges.
+
+    On the given tables, each user gets exactly the privileges in ``PRIVILEGES_BY_SERVICE``.
+    """
     statements = [
         f"IF to_regrole('{user}') IS NULL THEN CREATE USER {user}; END IF"
         for user in map(format_user_name, DATABASE_SERVICES)

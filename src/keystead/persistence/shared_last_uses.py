@@ -23,9 +23,10 @@ async def read_last_used_times(database: Database) -> tuple[int, bytes | None]:
 
 
 async def replace_last_used_times(database: Database, generation: int, content: bytes) -> None:
-    """Replace the row of last-used times, unless its version number differs from ``generation``.
+    """Replace the database row in which hosts share when credentials were last used.
 
-    Raises RepositoryError.
+    ``generation`` is the row's version number when it was read. If another host has changed the row since, nothing is
+    written. Raises RepositoryError.
     """
 
     async def write(transaction: Transaction) -> None:

@@ -52,11 +52,13 @@ class SharedStore:
         self._on_rollback = on_rollback
 
     async def synchronize(self, *, adopt: bool = False) -> None:
-        """Bring this host's copy of the store and the database's copy to whichever has the higher generation number.
+        """Compare this host's encrypted file with the database's copy, and overwrite the older with the newer.
 
-        If the numbers are equal but the contents differ, raises StateMismatch, or takes the database's copy if
-        ``adopt`` is set. Raises SealError or FormatError if this service did not create the database's copy,
-        UnknownSealingKey if only another host has its key, and RepositoryError.
+        If both have the same generation (version number) but different contents, the database's copy wins if ``adopt``
+        is set. Otherwise this raises StateMismatch.
+
+        Raises SealError or FormatError if this service did not create the database's copy. Raises UnknownSealingKey if
+        only another host has that copy's key. Raises RepositoryError if the database fails.
         """
         stored = await fetch_sealed_store(self._database, self._name)
         own = self._file.sealed
@@ -79,14 +81,16 @@ class SharedStore:
         elif stored is not None and stored != own:
             if not adopt:
                 raise StateMismatch(
-                    "the database has a different store with the same generation: it lost changes in a failover"
+                    f"the database lost changes in a failover: its copy of the {self._name} data differs from "
+                    "this host's copy, although both have the same generation number"
                 )
             self._file.replace_from_peer(stored)
 
     async def publish(self, sealed: bytes, generation: int, *, force: bool = False) -> None:
-        """Write a sealed store to the database.
+        """Write the encrypted identity store or key store registry to the database.
 
-        Raises ConflictError unless it is newer than the database's, or ``force`` is set.
+        Raises ConflictError if the database already has different content with the same or a higher generation number.
+        With ``force``, that content is overwritten instead.
         """
 
         async def work(transaction: Transaction) -> None:
@@ -96,13 +100,13 @@ class SharedStore:
                 return
             rows = await transaction.fetch(SELECT_STORE, (self._name,))
             if rows[0][0] != sealed:  # otherwise an earlier attempt stored it, but its response was lost
-                raise ConflictError("another host has changed the shared store")
+                raise ConflictError(f"another host has changed the {self._name} data in the database")
 
         with durable(DurableStep.REGISTER):
             await self._database.write(work)
 
     async def _publish_first_generation(self, own: bytes) -> None:
-        """Publish the store of a host that has not shared it before."""
+        """Upload this host's encrypted file to the database for the first time, with generation number 1."""
         sealed = self._file.seal(self._file.unseal(own), 1)
         await self.publish(sealed, 1)
         self._file.replace_from_peer(sealed)

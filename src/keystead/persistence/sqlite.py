@@ -47,7 +47,10 @@ class WriteQueue:
             self._unlock()
 
     def has_waiting_writers(self) -> bool:
-        """Whether another process is waiting, or may be. Must not be called within ``acquire``."""
+        """Whether another process is waiting to write. Also returns True if the file system cannot tell.
+
+        Must not be called within ``acquire``.
+        """
         try:
             fcntl.flock(self._directory_fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except OSError:
@@ -90,12 +93,15 @@ _SELECT_NORMALIZED_SCHEMA: Final = """
 
 
 def connect_to_read(path: Path) -> Connection:
-    """Open a read-only connection; raises RepositoryUnavailable, also if there is no database."""
+    """Open a read-only connection; raises RepositoryUnavailable if the database is missing or cannot be opened."""
     return _connect(path, "ro", READ_TIMEOUT_SECONDS)
 
 
 def connect_to_write(path: Path) -> Connection:
-    """Open a connection whose commits survive a power cut; raises RepositoryUnavailable, also without a database."""
+    """Open a connection whose commits survive a power cut.
+
+    Raises RepositoryUnavailable if the database is missing or cannot be opened.
+    """
     return _configure_durability(_connect(path, "rw", WRITE_TIMEOUT_SECONDS))
 
 
@@ -112,7 +118,10 @@ def _connect_for_writer_thread(path: Path) -> Connection:
 
 @contextmanager
 def open_read_only(path: Path) -> Iterator[Connection]:
-    """Open a read-only connection within the block; raises RepositoryUnavailable, also for errors in the block."""
+    """Open a read-only connection for the duration of a ``with`` statement.
+
+    Any SQLite error, whether from opening or from using the connection, is raised as RepositoryUnavailable.
+    """
     try:
         with closing(connect_to_read(path)) as connection:
             yield connection
@@ -163,7 +172,10 @@ def undo_upgrade(path: Path) -> bool:
 
 
 def _change_schema(path: Path, mode: str, scripts_after: Callable[[list[str]], list[str]]) -> bool:
-    """Atomically run the migration scripts for the installed revisions; return whether there were any."""
+    """Migrate the schema in one transaction, and return whether anything changed.
+
+    ``scripts_after`` receives the database's current schema revisions, and returns the SQL scripts to run.
+    """
     connection = _configure_durability(_connect(path, mode, WRITE_TIMEOUT_SECONDS))
     try:
         connection.execute("BEGIN IMMEDIATE")
@@ -210,14 +222,14 @@ class SqliteDatabase(database.Database):
 
     async def fetch(self, statement: str, values: Sequence[database.Value] = ()) -> database.Rows:
         """Return the rows of a quick query, on this thread."""
-        return _fetch_rows(self._read_connection, statement, values)
+        return _fetch_rows(self._connection_for_quick_queries, statement, values)
 
     fetch_durable = fetch  # SQLite shows a change only once it is on the disk
 
     async def scan(self, statement: str, values: Sequence[database.Value] = ()) -> database.Rows:
-        """Return the rows of a query that may take long, on another thread, one query at a time."""
+        """Run a potentially slow query on another thread, and return its rows. Such queries run one at a time."""
         async with self._scan_lock:
-            return await asyncio.to_thread(_fetch_rows, self._scan_connection, statement, values)
+            return await asyncio.to_thread(_fetch_rows, self._connection_for_slow_queries, statement, values)
 
     def write(self, work: database.TransactionWork[T], contended: Hashable = None) -> asyncio.Future[T]:  # noqa: ARG002
         """Run ``work`` on the writer thread. Writes that are queued at the same time share one transaction."""
@@ -231,7 +243,7 @@ class SqliteDatabase(database.Database):
     async def close(self) -> None:
         """Finish the submitted work, and close all connections."""
         opened = self.__dict__
-        for name in ("_read_connection", "_scan_connection", "writer_thread"):
+        for name in ("_connection_for_quick_queries", "_connection_for_slow_queries", "writer_thread"):
             if name in opened:
                 opened.pop(name).close()
 
@@ -241,11 +253,11 @@ class SqliteDatabase(database.Database):
         return WriterThread(self._path)
 
     @cached_property
-    def _read_connection(self) -> Connection:
+    def _connection_for_quick_queries(self) -> Connection:
         return connect_to_read(self._path)
 
     @cached_property
-    def _scan_connection(self) -> Connection:
+    def _connection_for_slow_queries(self) -> Connection:
         return connect_to_read(self._path)
 
 
@@ -322,11 +334,11 @@ class WriterThread:
         return future
 
     def has_waiting_writers(self) -> bool:
-        """Whether another process is waiting to write. For use by the submitted work."""
+        """Whether another process is waiting to write. Call this only from a function passed to ``submit``."""
         return self._queue is not None and self._queue.has_waiting_writers()
 
     def close(self) -> None:
-        """Finish the submitted work and end the thread, blocking. Nothing may be submitted afterwards."""
+        """Wait until all submitted writes have finished and the thread has ended. Do not call ``submit`` afterwards."""
         self._jobs.put(None)
         self._thread.join()
 

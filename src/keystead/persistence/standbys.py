@@ -53,10 +53,12 @@ class PostgresqlStandbys(Queries):
         return bool(self._servers.list_readable_standbys(self._clock.monotonic()))
 
     async def fetch(self, statement: str, values: Sequence[Value] = ()) -> Rows:
-        """Return the rows of a query. If they come from a standby, ``are_in_use()`` is true on return.
+        """Run a query on the primary or, while there is no primary, on a standby, and return its rows.
 
-        A pending query is not cancelled in favor of another server: on a busy host, the query might then be restarted
-        on alternating servers forever.
+        If the rows came from a standby, ``are_in_use()`` returns True immediately after this call.
+
+        When the choice of server changes, the query is also sent to the new server, and the earlier attempt keeps
+        running. If it were cancelled, a busy host might switch between servers forever without finishing the query.
         """
         pending: dict[str | None, asyncio.Future[Rows]] = {}
         try:
@@ -124,9 +126,10 @@ class PostgresqlStandbys(Queries):
             server.terminate()
 
     def _choose_servers(self) -> Sequence[str | None]:
-        """Return the servers to query: the readable standbys if there are any, otherwise the primary.
+        """Return the URLs of the servers to query: the readable standbys if there are any, otherwise the primary.
 
-        The primary is given by its URL after a failover, and as None if it is the one that is already connected.
+        None stands for the primary that the connection pool already uses. A new primary after a failover is listed by
+        URL.
         """
         now = self._clock.monotonic()
         new = [server for server in self._servers.list_primaries(now)[:1] if server != self._connected_primary]
