@@ -36,10 +36,16 @@ class FormatLevelRepository(Protocol):
     """Stores the format level."""
 
     async def read_level(self) -> int:
-        """Return the current format level; raises RepositoryUnavailable."""
+        """Return the number that determines the newest data formats that services may write.
+
+        Raises RepositoryUnavailable if the database cannot be read.
+        """
 
     async def raise_level(self, level: int) -> None:
-        """Raise the level durably; a lower one changes nothing. Raises RepositoryUnavailable."""
+        """Durably allow services to write the data formats of this level. Does nothing if they already may.
+
+        Raises RepositoryUnavailable if the database cannot be written.
+        """
 
 
 class ConnectedModule(Protocol):
@@ -50,7 +56,10 @@ class ConnectedModule(Protocol):
         """The status message that the module sends when a connection opens; None while it is not connected."""
 
     async def control(self, request: Request) -> Response:
-        """Send a request and return the response; raises the module's Refusal, or PeerUnavailable."""
+        """Send an administrative request to the security module, and return its response.
+
+        Raises a Refusal if the module rejects the request, and PeerUnavailable if it does not respond.
+        """
 
 
 async def keep_level_file_updated(repository: FormatLevelRepository, disk: Disk) -> None:
@@ -87,7 +96,7 @@ class FormatLevelManager:
         self._supported_levels: dict[bytes, _SupportedLevels] = {}
 
     async def run(self) -> None:
-        """Send the format level to the modules periodically until cancelled."""
+        """Periodically tell the security modules which data formats they may write, until cancelled."""
         while True:
             try:
                 await self._send_level_to_all(await self._repository.read_level())
@@ -96,7 +105,10 @@ class FormatLevelManager:
             await asyncio.sleep(SYNC_INTERVAL_SECONDS)
 
     async def read_status(self) -> coordination.FormatLevelStatus:
-        """Return the current format level and the newest that each active member can read; raises RepositoryError."""
+        """Return the data format level in use, and the highest level that each module and service supports.
+
+        Raises RepositoryError if the database cannot be read.
+        """
         level = await self._repository.read_level()
         await self._send_level_to_all(level)
         connected = {module.greeting.module: module.greeting.incarnation for module in self._modules if module.greeting}
@@ -116,21 +128,22 @@ class FormatLevelManager:
         )
 
     def get_max_module_level(self, module: ConnectedModule) -> int:
-        """Return the newest level that a connected module can read; 0 if it has not reported one yet."""
+        """Return the newest data format level that this security module can read; 0 if it has not reported one."""
         greeting = module.greeting
         return 0 if greeting is None else self._get_module_level(greeting.module, greeting.incarnation)
 
     async def raise_level(self, level: int) -> coordination.FormatLevelStatus:
-        """Raise the format level, and return the new status.
+        """Allow services to write the newer data formats of this level, and return the new status.
 
-        Raises ProcessesTooOld, and changes nothing, if a member does not respond, or if this coordinator, an active
-        member or a process with a session cannot read the level. Also raises RepositoryError.
+        Raises ProcessesTooOld, and changes nothing, unless all of these support the new formats: this coordinator,
+        every active security module, and every service that is connected to a module. A module that does not respond
+        counts as too old. Raises RepositoryError if the database fails.
         """
         status = await self.read_status()
         behind = [process.name for process in (*status.modules, *status.services) if process.newest < level]
         if behind or status.newest < level:
             raise ProcessesTooOld(
-                f"format level {level} is not supported by {', '.join(behind or ['the coordinator'])}"
+                f"the new data formats (level {level}) are not supported by {', '.join(behind or ['the coordinator'])}"
             )
         await self._repository.raise_level(level)
         self._report("format_level_raised", number=level)
@@ -139,9 +152,11 @@ class FormatLevelManager:
     async def require_format_level_for_request(
         self, request: coordination.InstallTokenRequest | coordination.AbandonInstallationRequest
     ) -> None:
-        """Raise NeedsHigherLevel if processes of an earlier version could not verify the approved change request.
+        """Reject a request to change the domain if it uses a data format that is not enabled yet.
 
-        Raises FormatError, RepositoryError.
+        Until an upgrade is finished, services may still run an older Keystead version that could not verify such a
+        request. Raises NeedsHigherLevel in that case, FormatError if the request is malformed, and RepositoryError if
+        the database fails.
         """
         if isinstance(request, coordination.InstallTokenRequest):
             approved = BODY_CODEC.decode(CODEC.decode(request.token).body).approved
@@ -149,12 +164,15 @@ class FormatLevelManager:
             approved = APPROVED_REQUEST_CODEC.decode(request.approved)
         if get_required_format_level(approved) > await self._repository.read_level():
             raise NeedsHigherLevel(
-                "processes of an earlier version cannot read this request: it contains the 'link' or "
-                "'identify' permission, or a SHA-256 signature. Finish the upgrade first: keystead upgrade finish"
+                "this change request uses a feature that services running an older Keystead version cannot read. "
+                "Finish the upgrade first: keystead upgrade finish"
             )
 
     def _collect_service_levels(self, state: DomainState, connected: Mapping[ModuleId, bytes]) -> dict[str, int]:
-        """Return the highest format level that all processes of an operator support, by operator name."""
+        """Return the newest data format level that each connected service can read, by its operator name.
+
+        If a service runs as several processes, the lowest of their levels counts.
+        """
         names = {operator.id: operator.name for operator in state.operators}
         found: dict[str, int] = {}
         for module, incarnation in connected.items():

@@ -59,7 +59,7 @@ class ForwardedChangeWriter:
         """The sequence number of the last change that was written, for each run (incarnation) of a module process."""
 
     async def run(self) -> None:
-        """Write changes until cancelled."""
+        """Poll the security modules for key changes, and write those to the database, until cancelled."""
         while True:
             await asyncio.gather(*(self._write_all(module) for module in self._modules))
             await asyncio.sleep(POLL_INTERVAL_SECONDS)

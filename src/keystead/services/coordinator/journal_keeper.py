@@ -108,7 +108,8 @@ class JournalManager:
             await self.update()  # destroying a domain key is irreversible, so check for lost changes again
         if await summarize_losses(self._database) is not None:
             raise InstallationDenied(
-                f"the database has lost changes, so hosts can only be removed: {LOST_CHANGES_ADVICE}"
+                "committed changes are missing from the database. Until that is resolved, the domain accepts only "
+                f"requests that revoke access or help with recovery: {LOST_CHANGES_ADVICE}"
             )
 
     async def _append_pending_changes(self) -> bool:

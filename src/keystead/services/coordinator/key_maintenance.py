@@ -35,7 +35,10 @@ class ModuleControlConnection(Protocol):
     """A connection to a module."""
 
     async def control(self, request: messages.Request) -> messages.Response:
-        """Send a request and return the response; raises the module's Refusal, or PeerUnavailable."""
+        """Send an administrative request to the security module, and return its response.
+
+        Raises a Refusal if the module rejects the request, and PeerUnavailable if it does not respond.
+        """
 
 
 async def call_first_available_module(
@@ -79,7 +82,10 @@ class KeySweeper:
             await asyncio.sleep(max(began + SWEEP_INTERVAL_SECONDS - now(), 0.0))
 
     async def sweep(self) -> int:
-        """Check all keys, return how many were deleted or rotated; raises RepositoryUnavailable, PeerUnavailable."""
+        """Delete or rotate every key whose scheduled date has passed, and return the number of such keys.
+
+        Raises RepositoryUnavailable or PeerUnavailable.
+        """
         now = asyncio.get_running_loop().time
         after, deleted, rotated, began = _MIN_KEY_ID, 0, 0, now()
         while page := await self._reader.list_sealed_metadata(after, KEYS_PER_PAGE):
@@ -94,7 +100,7 @@ class KeySweeper:
         return deleted + rotated
 
     async def _delete_due_keys_in_page(self, page: Sequence[tuple[KeyId, bytes]]) -> int:
-        """Delete the due keys in one page of keys, and return how many were deleted."""
+        """Delete the keys in this page whose deletion date has passed, and return how many were deleted."""
         heads = tuple(head for _, head in page)
         witness, response = await call_first_available_module(self._modules, messages.AttestDue(heads))
         if not isinstance(response, messages.ExpiryStatementsResponse) or len(response.statements) != len(heads):
@@ -107,7 +113,7 @@ class KeySweeper:
         return sum([await self._delete_due_key(witness, *key) for key in due])
 
     async def _rotate_due_keys_in_page(self, page: Sequence[tuple[KeyId, bytes]]) -> int:
-        """Rotate the due keys in one page of keys, and return how many were rotated."""
+        """Rotate the keys in this page whose rotation date has passed, and return how many were rotated."""
         heads = tuple(head for _, head in page)
         _, response = await call_first_available_module(self._modules, messages.RotateDue(heads))
         if not isinstance(response, messages.ScheduledRotationResponse) or len(response.changes) != len(heads):
@@ -178,10 +184,11 @@ class DamagedKeyRemover:
         self._report = report
 
     async def discard(self, approved: bytes) -> int:
-        """Remove the damaged parts of the keys that an approved request lists; return the domain's version.
+        """Remove the damaged data of the keys that an approved request lists; return the domain's version.
 
-        Safe to repeat. Raises the errors of ``verify_approved_change``, the last module's refusal, PeerUnavailable,
-        RepositoryError. An error does not undo the removals from earlier keys.
+        Keys are processed one at a time. After an error, the keys that were already processed stay as they are, and the
+        call can safely be repeated. Raises the errors of ``verify_approved_change``, the last module's Refusal,
+        PeerUnavailable or RepositoryError.
         """
         state, position = self._ledger.installed
         change = verify_approved_change(state, position.hash, approved, self._clock.now(), DiscardDamagedKeys)

@@ -44,7 +44,7 @@ class TamperNotice(msgspec.Struct, frozen=True):
 def build_alarm_notice(
     alarm: TamperAlarmResponse, previous: TamperAlarmResponse | None, names: Mapping[ModuleId, str]
 ) -> TamperNotice | None:
-    """Return a notice if the module has rejected more requests over tampered records since the last poll, else None."""
+    """Return an alert if the security module has detected tampered key records since the last poll, else None."""
     before = previous.tampered_record_count if previous is not None and previous.incarnation == alarm.incarnation else 0
     if alarm.tampered_record_count <= before:
         return None
@@ -65,7 +65,7 @@ class TamperMetricRecorder(Protocol):
 class TamperAlarmMonitor:
     """Polls the modules for their counts of tampered key records. Used on the event loop.
 
-    Unreachable modules are skipped, because ``Installer`` already reports them.
+    Unreachable modules are skipped, because ``DomainTokenInstaller`` already reports them.
     """
 
     def __init__(
@@ -83,7 +83,7 @@ class TamperAlarmMonitor:
         self._previous: dict[bytes, TamperAlarmResponse] = {}
 
     async def run(self) -> None:
-        """Poll until cancelled."""
+        """Ask each security module once a second whether it has detected tampered key records, until cancelled."""
         while True:
             await asyncio.gather(*(self._read_alarm(module) for module in self._modules))
             await asyncio.sleep(POLL_INTERVAL_SECONDS)
@@ -173,7 +173,7 @@ class DomainMonitor:
         self._disk_space_monitor = DiskSpaceMonitor(modules, status, notify)
 
     async def run(self) -> None:
-        """Watch until cancelled."""
+        """Report overdue domain changes, tampered key records and low disk space, until cancelled."""
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self._delay_monitor.run())
             tasks.create_task(self._alarm_monitor.run())

@@ -70,7 +70,7 @@ class RequestHandler:
         self, request: coordination.FormatLevelStatusRequest | coordination.RaiseFormatLevelRequest
     ) -> coordination.FormatLevelStatus:
         if self._levels is None:
-            raise FormatLevelError("this coordinator does not know the format level")
+            raise FormatLevelError("data format upgrades are not enabled on this coordinator")
         if isinstance(request, coordination.RaiseFormatLevelRequest):
             return await self._levels.raise_level(request.level)
         return await self._levels.read_status()
@@ -85,7 +85,7 @@ class RequestHandler:
         return await self._rotations.read_status()
 
     def status(self) -> coordination.DomainStatus:
-        """Return the current status of the domain, its members and the installation."""
+        """Return the status of the domain and its members, including the progress of any pending domain change."""
         ledger = self._coordinator.ledger
         state, position = ledger.installed
         in_flight = ledger.in_flight

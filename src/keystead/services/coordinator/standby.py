@@ -21,10 +21,10 @@ async def wait_for_leadership(
     leader: Callable[[], str | None],
     stopped: asyncio.Task[None],
 ) -> bool:
-    """Return True as soon as this coordinator is the leader, or False if it is ``stopped`` first.
+    """Wait until this coordinator is the leader and return True; return False if the task ``stopped`` ends first.
 
-    Until then it listens at ``address`` and forwards operators' connections. ``leader`` is as in
-    ``ForwardedConnection``.
+    While waiting, the coordinator listens at ``address`` and forwards operators' connections to the current leader.
+    ``leader`` returns that leader's address, or None if it is unknown.
     """
     acquiring = asyncio.create_task(lease.acquire())
     await asyncio.wait(
@@ -101,5 +101,5 @@ class _LeaderConnection(ChannelHandler):
         self._operator.send(message)
 
     def on_channel_close(self) -> None:
-        """Close the operator's connection."""
+        """Disconnect the client whose requests were being forwarded, because the leader has disconnected."""
         self._operator.close()

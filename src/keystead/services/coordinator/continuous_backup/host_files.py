@@ -42,12 +42,15 @@ class HostFiles:
         self._open_disk = open_disk
 
     def read_state(self) -> DomainState:
-        """Return the newest state of the domain."""
+        """Return the domain's current members, operators and rules, as verified from this host's files."""
         self._domain.refresh()
         return self._domain.state
 
     def read_domain_version_files(self, version: int) -> dict[str, bytes]:
-        """Return the domain token of an installed version and the members' promises to install it, by file name."""
+        """Return the files that define one version of the domain, by file name.
+
+        These are the domain token and the signed messages in which the security modules committed to installing it.
+        """
         names = [domain_directory.format_token_file_name(version)]
         # A partly written file has a temporary suffix. The pattern skips it by requiring a hex digit at the end.
         names += [path.name for path in self._documents.glob(f"promise-{version:08d}-*[0-9a-f]")]
@@ -58,7 +61,10 @@ class HostFiles:
         return self._document_disk.read(domain_directory.INSTALLING_TOKEN_FILE)
 
     async def read_sealed_stores(self) -> dict[str, bytes]:
-        """Return this host's encrypted identity store and key store registry; also raises RepositoryUnavailable."""
+        """Return this host's identity store and key store registry, both still encrypted, by name.
+
+        Raises RepositoryUnavailable if they are in the shared database and it cannot be read.
+        """
         names = [name for name, service in SERVICE_BY_ENCRYPTED_STORE.items() if (self._data / service).is_dir()]
         return {name: sealed for name in names if (sealed := await self._read_sealed_store(name)) is not None}
 

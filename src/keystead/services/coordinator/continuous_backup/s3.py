@@ -79,7 +79,7 @@ class _NoSuchObjectError(PeerUnavailable):
 
 @contextmanager
 def _convert_errors() -> Iterator[None]:
-    """Raise PeerUnavailable for the client's errors."""
+    """Convert boto3's errors, and errors from malformed S3 responses, to PeerUnavailable."""
     try:
         yield
     except ClientError as error:
@@ -88,4 +88,4 @@ def _convert_errors() -> Iterator[None]:
     except (BotoCoreError, ValueError) as error:
         raise PeerUnavailable(str(error)) from None
     except KeyError as error:
-        raise PeerUnavailable(f"the response of the S3 server lacks {error}") from None
+        raise PeerUnavailable(f"the field {error} is missing from the S3 server's response") from None

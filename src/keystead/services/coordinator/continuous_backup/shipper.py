@@ -163,7 +163,11 @@ class JournalShipper:
             self._next_number += 1
 
     async def _is_segment_ahead_of_local_state(self, segment: Segment) -> bool:
-        """Whether a segment unknown to this host has newer users, key stores or domain documents than the host."""
+        """Whether the backup has newer data than this host, which means that the host was rolled back.
+
+        ``segment`` is a backup segment that this host has no record of uploading. The versions of the identity store,
+        the key store registry and the domain are compared.
+        """
         own = self._progress
         # After a crash, the progress file is at most one segment behind the target. If it is further behind, the host's
         # files come from an old snapshot, even if later changes have raised their version counters (generations) again.
@@ -175,9 +179,9 @@ class JournalShipper:
         return has_newer_register or segment.domain_version > self._files.read_state().version
 
     async def _check_database(self, newest: StoredSegment) -> bool:
-        """Return whether the change journal continues from a chain of backup segments.
+        """Return whether the database's change journal picks up where the newest backup segment ends.
 
-        Raises ChangesStopped if the database has lost changes that the chain contains.
+        Raises ChangesStopped if the backup contains changes that the database has lost.
         """
         checkpoint, database = newest.segment.checkpoint, self._context.database
         if checkpoint.position == 0:
@@ -197,13 +201,17 @@ class JournalShipper:
 
     async def _require_no_lost_changes(self) -> None:
         if await summarize_losses(self._context.database) is not None:
-            raise ChangesStopped("the database has lost changes, so the backup is paused until the loss is resolved")
+            raise ChangesStopped(
+                "the backup is paused because committed changes are missing from the database: "
+                "run keystead repository losses"
+            )
         self._has_reported_loss = False
 
     async def _build_segment(self) -> Segment | None:
-        """Return the next backup segment with only its journal entries; ``_add_files`` adds the rest.
+        """Return the next backup segment, filled with the new entries of the change journal.
 
-        Returns None if the journal no longer continues from the last segment.
+        The domain documents and encrypted files are added later, by ``_add_files``. Returns None if the journal no
+        longer contains the entry at which the previous segment ended.
         """
         last = None if self._last is None else self._last.segment
         await self._journal.sequence_pending_changes(self._context.clock.now())
@@ -246,10 +254,11 @@ class JournalShipper:
         )
 
     async def _read_entries(self, after: Checkpoint | None) -> tuple[Checkpoint, tuple[JournalEntry, ...], bool] | None:
-        """Read a batch of journal entries; return the checkpoint before it, the batch, and whether it is the last.
+        """Read the journal entries that follow the checkpoint ``after``, up to the size of one backup segment.
 
-        If ``after`` is None, the batch starts at the oldest entry. Returns None if the journal does not contain
-        ``after``.
+        Returns the checkpoint that precedes the entries, the entries, and whether the end of the journal was reached.
+        If ``after`` is None, reading starts at the oldest entry. Returns None if the journal does not contain that
+        checkpoint.
         """
         newest = await self._journal.read_newest() or JOURNAL_START_CHECKPOINT
         entries: list[JournalEntry] = []
@@ -269,7 +278,10 @@ class JournalShipper:
         return after or Checkpoint(first.epoch, first.position - 1, first.previous), tuple(entries), reached == newest
 
     def _read_documents(self, version: int) -> tuple[int, dict[str, bytes], bool]:
-        """Read a batch of domain documents; return its last domain version, the batch, and whether it is the last."""
+        """Read the files of the domain versions after ``version``, up to the size of one backup segment.
+
+        Returns the last version read, the files by name, and whether the newest version was reached.
+        """
         # Read the token that is being installed first. The next token replaces it only after it has been published as
         # installed, so one of the two reads always finds it.
         installing = self._files.read_installing_token()
@@ -339,7 +351,8 @@ def _read_store_generation_numbers(stores: Mapping[str, bytes]) -> dict[str, int
 async def run_in_thread(function: Callable[..., T], *arguments: object) -> T:
     """Run a blocking call in a daemon thread.
 
-    A network file system can block for ever, and the process would wait for a thread of the default executor at exit.
+    A call to a network file system can hang forever. With ``asyncio.to_thread``, a hung call would keep the process
+    from exiting.
     """
     future: Future[T] = Future()
     future.set_running_or_notify_cancel()

@@ -85,13 +85,20 @@ class FullBackupRecord(msgspec.Struct, frozen=True):
     register_keys: dict[str, bytes]
 
     def has_current_keys(self, state: DomainState, registers: Mapping[str, bytes]) -> bool:
-        """Whether the full backup still works with this domain state, identity store and key store registry."""
+        """Whether the keys in the full backup are still current, so that no new full backup is needed for them.
+
+        They are outdated if a domain key, module or operator has since been removed from the domain, or if the identity
+        store or the key store registry is now encrypted under a key that the backup lacks.
+        """
         has_register_keys = list_store_key_ids(registers).items() <= self.register_keys.items()
         return has_register_keys and self.domain_parts <= list_key_module_and_operator_ids(state)
 
 
 def list_key_module_and_operator_ids(state: DomainState) -> frozenset[str]:
-    """Return the ids of the domain keys, modules and operators: a full backup is outdated once one is removed."""
+    """Return the IDs of the domain's keys, modules and operators.
+
+    A full backup becomes outdated as soon as any of these is removed from the domain.
+    """
     domain_keys = {key.id.hex() for key in state.domain_keys}
     modules = {member.id.hex() for member in state.members}
     return frozenset(domain_keys | modules | {operator.id.hex() for operator in state.operators})

@@ -20,7 +20,7 @@ class BackupTarget(Protocol):
     """The directory of one backup stream. All methods block, and raise OSError or PeerUnavailable."""
 
     def list_names(self, after: str) -> Iterable[str]:
-        """Return the names of the files that sort after this one, in any order."""
+        """Return all file names that are alphabetically greater than ``after``. The result need not be sorted."""
 
     def exists(self, name: str) -> bool:
         """Return whether there is a file of this name."""
@@ -41,7 +41,7 @@ class DirectoryTarget:
         self._disk = open_disk(directory)
 
     def list_names(self, after: str) -> list[str]:
-        """Return the file names that sort after the given name, in any order."""
+        """Return all file names that are alphabetically greater than ``after``. The result is not sorted."""
         return [path.name for path in self._directory.iterdir() if path.name > after]
 
     def exists(self, name: str) -> bool:
@@ -100,7 +100,10 @@ class SegmentStore:
             return None
 
     def read_newest(self, numbers: Sequence[int]) -> StoredSegment | None:
-        """Return the last authentic segment among ascending numbers; None if there is none."""
+        """Return the highest-numbered backup segment that passes verification; None if there is none.
+
+        ``numbers`` lists the segment numbers to try, and must be in ascending order.
+        """
         return next(filter(None, map(self.read, reversed(numbers))), None)
 
     def write(self, number: int, segment: Segment, nonce: bytes) -> StoredSegment:
@@ -113,5 +116,5 @@ class SegmentStore:
 
 
 def format_segment_name(number: int) -> str:
-    """Return the file name of a segment, which sorts like its number."""
+    """Return the file name of a backup segment. The number is zero-padded, so that the names sort in numeric order."""
     return f"{number:016}.segment"

@@ -34,10 +34,10 @@ class MachineOperator:
         self._randomness = randomness
 
     async def submit_change(self, change: DomainChange) -> None:
-        """Submit a domain token that applies this change to the newest state.
+        """Request a change to the domain, signed only with the coordinator's own key, and start installing it.
 
-        Raises QuorumNotMet if the rules require other signatures, PeerUnavailable if no module can create the token,
-        and the errors of ``Coordinator.install``.
+        Raises QuorumNotMet if the domain's rules require other signatures. Raises PeerUnavailable if no security module
+        can create the new domain token. Also raises the errors of ``Coordinator.install_domain_token``.
         """
         state, position = self._coordinator.ledger.newest
         operator_id = self._identity.operator

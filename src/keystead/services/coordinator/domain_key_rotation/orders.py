@@ -110,7 +110,7 @@ class RotationHandler:
     async def _begin(self, order: coordination.RotationCommand) -> None:
         if order.orders:
             raise RotationDenied(
-                "the command to start a rotation is invalid: its count of earlier commands for that rotation must be 0"
+                f"the request to start a rotation is invalid: its sequence number must be 0, not {order.orders}"
             )
         await self._rotator.begin(order.rotation, RotationCause.ORDER, orders=1)
 
@@ -125,7 +125,10 @@ class RotationHandler:
 def _apply_rotation_command(rotation: Rotation, order: coordination.RotationCommand) -> Rotation:
     """Apply a command to the rotation; raises RotationDenied if it was signed for an earlier state."""
     if (order.rotation, order.orders) != (rotation.number, rotation.orders):
-        raise RotationDenied("the rotation has changed since the command was signed: read the status and sign again")
+        raise RotationDenied(
+            "the domain key rotation has changed since you issued this command: "
+            "check keystead rotation status, and run the command again"
+        )
     return replace(_ROTATION_COMMAND_HANDLERS[order.action](rotation, order), orders=rotation.orders + 1)
 
 

@@ -108,7 +108,10 @@ class KeyPaginator:
         self._ended = False
 
     async def next_page(self, limit: int) -> list[repository.KeyToRewrap]:
-        """Return up to ``limit`` keys; an empty list after the last one, or when the pass must stop."""
+        """Return up to ``limit`` more keys to rewrap.
+
+        Returns an empty list when no keys are left, or when ``may_continue`` returns False.
+        """
         async with self._lock:
             if not self._may_continue():
                 return []
@@ -144,11 +147,11 @@ class RewrappedRecordWriter:
         await self._queue.put(None)
 
     async def run(self) -> None:
-        """Store pages until the pass ends; raises RepositoryError.
+        """Write the queued key records to the database, until ``signal_end_of_input``; raises RepositoryError.
 
-        Customers' changes need the same database lock. If other writers had to wait during a transaction, this method
-        then pauses for as long as the transaction took. A blocked SQLite writer never sleeps longer between retries
-        than it has already waited, so it retries during that pause and gets the lock.
+        Customers' requests need the same database lock. If another writer had to wait for a transaction, this method
+        therefore pauses for as long as that transaction took. The pause is long enough for a blocked SQLite writer to
+        retry and get the lock, because its retry delay never exceeds the time that it has already waited.
         """
         may_continue = True
         while may_continue:
@@ -160,7 +163,7 @@ class RewrappedRecordWriter:
                 await asyncio.sleep(self._clock.monotonic() - begun)
 
     async def _next_batch(self) -> tuple[list[repository.RewrapOutcome], bool]:
-        """Return everything in the queue, at least one page, and whether more may follow."""
+        """Wait for rewrapped key records, and return all that are queued, and whether more may follow."""
         batch: list[repository.RewrapOutcome] = []
         page = await self._queue.get()
         while page is not None:
@@ -219,10 +222,13 @@ class Rewrapper:
         return True
 
     async def run_pass(self, rotation: int, old: Sequence[DomainKeyId], may_continue: Callable[[], bool]) -> None:
-        """List all records under these domain keys once, and rewrap them while ``may_continue`` allows it.
+        """Go once through the KMS keys that are encrypted under the ``old`` domain keys, and rewrap them.
 
-        Keys that change in the meantime are left for the next pass. Raises RepositoryError, PeerUnavailable, and the
-        error with which a module rejects a frame; records that were already stored remain.
+        Stops early if ``may_continue`` returns False. A KMS key that is modified in the meantime is left for the next
+        call.
+
+        Raises RepositoryError, PeerUnavailable, or the security module's error if it rejects a whole batch. Keys that
+        were already stored stay rewrapped.
         """
         # Run in a separate task. Python 3.11 counts a failed TaskGroup as a cancellation of the task that waited for
         # it, so the caller's next timeout would cancel the caller instead of raising TimeoutError.

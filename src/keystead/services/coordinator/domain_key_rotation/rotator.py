@@ -131,18 +131,23 @@ class Rotator:
                         await self._wake.wait()
 
     async def begin(self, number: int, cause: RotationCause, orders: int = 0) -> None:
-        """Start a rotation. It supersedes an earlier one that is only waiting for its old domain keys to be destroyed.
+        """Start a rotation.
 
-        Raises RepositoryError, and RotationDenied if another rotation is in progress, the number is not the next one,
-        or the domain has no domain key.
+        It supersedes an earlier one that is only waiting for its old domain keys to be destroyed.
+
+        Raises RotationDenied if another rotation is in progress, if ``number`` is not the last rotation's number plus
+        one, or if the domain has no domain key. Raises RepositoryError if the database fails.
         """
         async with self._lock:
             last = self.rotation = await self._rotations.get_latest()
             if number != _get_next_rotation_number(last):
-                raise RotationDenied(f"rotation {number} is not the next one: read the status again")
+                raise RotationDenied(
+                    f"cannot start rotation number {number}, because the next number is "
+                    f"{_get_next_rotation_number(last)}: check keystead rotation status"
+                )
             state, _ = self._coordinator.ledger.installed
             if not state.domain_keys:
-                raise RotationDenied("the domain has no domain key yet: install one")
+                raise RotationDenied("the domain has no domain key yet: run keystead domain request add-domain-key")
             if last is not None and last.is_unfinished:
                 if last.stage is not RotationStage.RETIRED:
                     raise RotationDenied(f"rotation {last.number} has not ended: wait for it, or abort it")
@@ -199,7 +204,9 @@ class Rotator:
     async def _check_domain_keys_can_be_dropped(self, gone: frozenset[DomainKeyId]) -> None:
         rotation = await self._rotations.get_latest()
         if rotation is None or not rotation.is_unfinished or not gone <= set(rotation.old):
-            raise DropDenied("no rotation has replaced the domain key: begin one")
+            raise DropDenied(
+                "the domain key cannot be dropped because no rotation has replaced it: run keystead rotation begin"
+            )
         if reasons := await self._list_reasons_to_keep_old_keys(rotation):
             raise DropDenied("; ".join(reasons))
 
@@ -207,7 +214,10 @@ class Rotator:
         if not await self._rewrapper.is_complete(retired):
             raise DropDenied("keys still depend on the domain key that would be retired: wait until all are rewrapped")
         if (wait := await self._compute_retirement_wait_ms(before)) > 0:
-            raise DropDenied(f"sessions may depend on the domain key for {-(-wait // 1000)} s more")
+            raise DropDenied(
+                "the old domain key cannot be retired yet because sessions may still use it: "
+                f"try again in {-(-wait // 1000)} s"
+            )
 
     async def _compute_retirement_wait_ms(self, state: DomainState) -> int:
         """Return the milliseconds until all sessions and authentication proofs under the old domain keys expire."""
@@ -218,14 +228,15 @@ class Rotator:
         )
 
     async def _apply_event(self, seen: Rotation, event: RotationEvent, retired: int | None = None) -> bool:
-        """Advance the rotation ``seen`` by an event; always return True, so that the next step runs at once.
+        """Apply an event to the stored rotation. Always returns True, so that the next step runs at once.
 
-        The event is discarded if the stored rotation has changed since ``seen`` was read, because it may be outdated.
+        ``seen`` is the rotation as the caller last read it. If the stored rotation has changed since, the event may be
+        outdated and is discarded.
         """
 
         def apply_if_unchanged(newest: Rotation) -> Rotation:
             if (newest.number, newest.revision) != (seen.number, seen.revision):
-                raise ConflictError("the rotation has changed")
+                raise ConflictError(f"domain key rotation {seen.number} was modified concurrently")
             return replace(newest.apply_event(event), retired=newest.retired if retired is None else retired)
 
         with suppress(ConflictError, RotationDenied):
@@ -324,7 +335,10 @@ class Rotator:
         return may_continue()
 
     async def _request_change(self, change: DomainChange, state: DomainState, description: str) -> bool:
-        """Request a domain change, if ``state`` is installed everywhere and no other token is being installed."""
+        """Request a change to the domain, unless another change is in progress or ``state`` is outdated.
+
+        Returns whether the caller should continue immediately, which is the case if a newer state is already installed.
+        """
         ledger = self._coordinator.ledger
         if ledger.newest[0] is not state:
             return ledger.installed[0] is not state

@@ -26,21 +26,28 @@ class DomainDocumentPublisher(Protocol):
     """Publishes the domain documents, which every service can read. Changes are durable when a method returns."""
 
     def publish_pending_token(self, token: bytes) -> None:
-        """Publish the domain token that is being installed, replacing any earlier pending token."""
+        """Write the next domain token, which the modules are still installing, to the domain directory.
+
+        This replaces any earlier pending token.
+        """
 
     def remove_pending_token(self) -> None:
         """Remove the token that was being installed, because it was abandoned."""
 
     def publish_installed_token(self, version: int, token: bytes, promises: Mapping[ModuleId, bytes]) -> None:
-        """Publish the members' promises to install a domain token, and then the installed token itself."""
+        """Write a domain token that all modules have installed to the domain directory.
+
+        ``promises`` holds the modules' signed commitments to this token. They are written first, because readers need
+        them to verify the token.
+        """
 
 
 class Coordinator:
     """The only writer of the ledger, which is the coordinator's in-memory chain of verified domain tokens.
 
-    Used on the event loop; a lock serializes changes of the ledger. ``install`` accepts a token. The installers then
-    deliver it to the modules, and report the responses through ``record_install_promise``, ``record_installation``
-    and ``record_abandon_confirmation``, which advance the installation.
+    Used on the event loop; a lock serializes changes of the ledger. ``install_domain_token`` accepts a token. One
+    ``DomainTokenInstaller`` per module then delivers the token, and reports the module's responses through the
+    ``record_*`` methods, which advance the installation.
     """
 
     def __init__(
@@ -52,7 +59,7 @@ class Coordinator:
         clock: Clock,
         report: EventLogger,
     ) -> None:
-        """``ledger`` must contain only the first state (genesis) of the configured domain; ``resume`` fills it."""
+        """``ledger`` must contain only the domain's first state (genesis); ``resume_token_installation`` fills it."""
         self.ledger = ledger
         self._repository = repository
         self._fence = fence
@@ -68,7 +75,7 @@ class Coordinator:
         """Load and verify the stored domain tokens that are not in memory yet, and continue their installation.
 
         Called at startup, and after another coordinator changed the repository. Raises RepositoryUnavailable, and the
-        errors of ``verify_next_token`` and ``LedgerEntry.check_install_promise``.
+        errors of ``verify_next_token`` and ``verify_promise_to_install_token``.
         """
         async with self._lock:
             await self._catch_up()
@@ -141,9 +148,9 @@ class Coordinator:
         await self._advance()
 
     async def record_install_promise(self, member: ModuleId, promise: bytes) -> None:
-        """Verify and store a member's promise to install the pending domain token.
+        """Verify and store a security module's signed commitment to install the next version of the domain.
 
-        Raises the errors of ``LedgerEntry.check_install_promise``.
+        Raises the errors of ``DomainTokenInstallation.verify_promise_to_install_token``.
         """
         async with self._lock:
             entry = self.ledger.in_flight
@@ -165,12 +172,14 @@ class Coordinator:
             await self._advance()
 
     async def abandon(self, approved: bytes) -> int:
-        """Cancel (abandon) the installation of the pending domain token, as a quorum decided; return its version.
+        """Cancel the installation of the pending domain token, as a quorum decided; return the token's version.
 
-        Raises the errors of ``verify_abandonment_request``. Raises InstallationDenied if another token or none is
-        pending, or if a module has installed it. Also raises it if all members promised to install the token and the
-        quorum declares some of them lost: a lost member may have installed it and written records under its new domain
-        key, so the token must be installed.
+        Raises the errors of ``verify_abandonment_request``. Raises InstallationDenied in these cases:
+
+        - The token in the request is not the one that is being installed.
+        - A module has already installed the token.
+        - All members have committed to installing the token, and the quorum declares some of them lost. A lost member
+          may already have written records under the token's new domain key, so the installation must finish.
         """
         return await asyncio.shield(self._abandon(approved))
 
@@ -183,9 +192,11 @@ class Coordinator:
                 entry.predecessor, entry.successor.body.predecessor, approved, self._clock.now()
             )
             if requested.successor != entry.position.hash:
-                raise InstallationDenied("another token is being installed, not the one that the request would abandon")
+                raise InstallationDenied("the request cancels a different domain change than the one in progress")
             if entry.installed or (entry.has_all_install_promises and requested.lost):
-                raise InstallationDenied("a module has or may have installed the token, so it cannot be abandoned")
+                raise InstallationDenied(
+                    "the domain change cannot be abandoned, because a security module may already have installed it"
+                )
             if entry.abandonment != approved:
                 await self._repository.save_abandonment_request(entry.position.hash, approved)
                 entry.abandonment, entry.stage = (
@@ -198,9 +209,9 @@ class Coordinator:
             return entry.position.version
 
     async def record_abandon_confirmation(self, member: ModuleId, release: bytes) -> None:
-        """Verify and store a module's confirmation that it will not install the abandoned domain token.
+        """Verify and store a security module's signed statement that it will not install a cancelled domain token.
 
-        Raises the errors of ``LedgerEntry.check_abandon_confirmation``.
+        Raises the errors of ``DomainTokenInstallation.verify_consent_to_abandon_token``.
         """
         async with self._lock:
             entry = self.ledger.in_flight
@@ -214,10 +225,11 @@ class Coordinator:
     def record_install_confirmation(
         self, member: ModuleId, position: installation.DomainVersionReference, statement: bytes
     ) -> None:
-        """Save a module's signed statement that it installed the pending domain token.
+        """Save a security module's signed confirmation that it has installed the pending domain token.
 
-        Modules that have agreed to abandon the token install it only if they see such a statement. A new member's
-        statement also lets the other members send it the domain keys.
+        The confirmation has two uses. If operators tried to cancel the token too late, it convinces the modules that
+        had agreed to the cancellation to install the token after all. If it comes from a new member, it lets the other
+        members send that member the domain keys.
         """
         entry = self.ledger.in_flight
         if entry is None or entry.position != position:
@@ -234,8 +246,8 @@ class Coordinator:
     ) -> None:
         """Keep the domain keys that an existing member has encrypted for a new member, until they are delivered.
 
-        ``statement`` is the new member's signed confirmation that it installed the token, which identifies the
-        recipient.
+        ``statement`` identifies the recipient. It is the new member's signed confirmation that it has installed the
+        domain token that adds it.
         """
         entry = self.ledger.in_flight
         if entry is not None and entry.position == position and entry.newcomer_statement == statement:
@@ -271,11 +283,14 @@ class Coordinator:
             self.unwatch(changed.set)
 
     def watch(self, changed: Callable[[], None]) -> None:
-        """Call ``changed`` whenever the chain of domain tokens or an installation changes. It must not block."""
+        """Register a callback that runs whenever a domain token is accepted or its installation progresses.
+
+        The callback must not block.
+        """
         self._watchers[changed] = None
 
     def unwatch(self, changed: Callable[[], None]) -> None:
-        """Remove a callback that ``watch`` registered."""
+        """Remove a callback that ``add_domain_change_listener`` registered."""
         self._watchers.pop(changed, None)
 
     async def _record_submission(self, submission: installation.TokenSubmission) -> None:
@@ -341,10 +356,10 @@ class Coordinator:
             changed()
 
     def _publish(self, entry: LedgerEntry) -> None:
-        """Publish a domain token to the domain directory.
+        """Write a domain token to the directory that all services of this host read.
 
-        This happens before any member promises to install the token, so that it cannot get lost, and again once it is
-        installed.
+        Each token is written twice. It is first written as pending, before any module commits to it, so that it cannot
+        get lost. It is written again when its installation is complete.
         """
         if entry.stage is installation.InstallationStage.INSTALLED:
             self._documents.publish_installed_token(entry.position.version, entry.successor.encoded, entry.promises)
@@ -373,10 +388,10 @@ async def _allow_any_token(entry: LedgerEntry) -> None:
 
 
 def _restore_progress(entry: LedgerEntry, stored: installation.AcceptedToken) -> None:
-    """Restore the stored progress of an installation.
+    """Restore how far the installation of a domain token had progressed, from the database.
 
-    The members' signed promises to install the token, and their confirmations that they will not, are verified again,
-    because they will be sent to other members.
+    The modules' signed messages, whether they commit to the token or agree to cancel it, are verified again, because
+    they will be forwarded to other modules.
     """
     for member, promise in stored.promises.items():
         entry.check_install_promise(member, promise)

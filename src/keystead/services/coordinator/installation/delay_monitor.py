@@ -53,12 +53,15 @@ def find_delay(status: DomainStatus, now: int, delay_threshold_ms: int) -> Insta
 
 
 def build_delay_ended_notice(previous: InstallationDelayNotice) -> InstallationDelayNotice:
-    """Return the notice that a reported delay is over."""
+    """Return the notification that a domain change, which was reported as overdue, is no longer pending."""
     return msgspec.structs.replace(previous, event=DELAY_ENDED_EVENT, waiting_for=())
 
 
 def has_notice_changed(notice: InstallationDelayNotice, previous: InstallationDelayNotice | None) -> bool:
-    """Whether the notice differs from the last one in version, stage, members or their problems."""
+    """Whether a notification about an overdue domain change differs from the last one that was sent.
+
+    The comparison covers the domain version, the installation stage, and the modules that are awaited and their errors.
+    """
     return previous is None or _get_comparison_key(notice) != _get_comparison_key(previous)
 
 
@@ -93,13 +96,13 @@ class DelayMonitor:
         self._previous: InstallationDelayNotice | None = None
 
     async def run(self) -> None:
-        """Check until cancelled."""
+        """Check once a second whether the modules are taking too long to install a domain change, until cancelled."""
         while True:
             self.check()
             await asyncio.sleep(POLL_INTERVAL_SECONDS)
 
     def check(self) -> None:
-        """Publish a notice if a delay started, changed or ended."""
+        """Notify operators if a domain change has become overdue, has a new status while overdue, or has ended."""
         status = self._status()
         found = find_delay(status, self._clock.now(), self._delay_threshold_ms)
         self._meter.observe(status, found)

@@ -58,7 +58,7 @@ class Installer:
         self._wake = asyncio.Event()
 
     async def run(self) -> None:
-        """Keep the module up to date until cancelled."""
+        """Send the security module every new version of the domain's state (domain token), until cancelled."""
         self._coordinator.watch(self._wake.set)
         try:
             while True:
@@ -131,7 +131,7 @@ class Installer:
             await self._wait_for_change(connection)
 
     async def _wait_for_change(self, connection: ModuleConnection) -> None:
-        """Wait for a change; ping the module if there is none for a while."""
+        """Wait until the domain or the connection changes. After PING_INTERVAL_SECONDS, ping the module instead."""
         try:
             async with asyncio.timeout(PING_INTERVAL_SECONDS):
                 await self._wake.wait()
@@ -140,9 +140,10 @@ class Installer:
                 await connection.call(messages.Identify())
 
     async def _recover_installed_token(self, connection: ModuleConnection, position: DomainVersionReference) -> None:
-        """Fetch from the module an installed domain token that the database has lost, and finish installing it.
+        """Recover a domain token that this module has installed but that the database has lost.
 
-        Raises WrongPredecessor if that token does not directly follow the newest token that the coordinator knows.
+        The token is fetched from the module, and then installed on the other modules. Raises WrongPredecessor if it
+        does not directly follow the newest token that the coordinator knows.
         """
         with suppress(Refusal):
             await self._coordinator.install_promised_token(await self._fetch_promised_token(connection))
@@ -150,7 +151,7 @@ class Installer:
             raise WrongPredecessor("the module has installed a token that this coordinator does not know")
 
     async def _fetch_promised_token(self, connection: ModuleConnection) -> bytes:
-        """Return the last token that the module promised to install, whether or not it has installed it since."""
+        """Return the newest domain token that the security module has committed to, whether installed yet or not."""
         async with asyncio.timeout(CALL_TIMEOUT_SECONDS):
             response = await connection.call(messages.ReadPromised())
         return messages.expect_response(messages.DomainTokenResponse, response).token
@@ -203,7 +204,7 @@ class InstallerPool:
         return iter([installer for installer, _ in self._running.values()])
 
     def set_addresses(self, addresses: Sequence[str]) -> None:
-        """Run installers for exactly these addresses."""
+        """Start a domain token installer for each new security module address, and stop those of removed addresses."""
         for address in self._running.keys() - set(addresses):
             _, task = self._running.pop(address)
             task.cancel()
@@ -213,5 +214,5 @@ class InstallerPool:
                 self._running[address] = installer, self._tasks.create_task(installer.run())
 
     def stop(self) -> None:
-        """Stop all installers."""
+        """Stop sending domain tokens to all security modules."""
         self.set_addresses(())

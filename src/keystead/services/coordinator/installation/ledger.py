@@ -56,7 +56,7 @@ class LedgerEntry(msgspec.Struct, kw_only=True):
 
     @property
     def members_that_must_promise_install(self) -> frozenset[ModuleId]:
-        """The members that must promise to install the token, before any module may install it."""
+        """The security modules that must commit to this domain token before any module may install it."""
         return get_members_that_must_promise_install(self.predecessor, self.successor)
 
     @property
@@ -78,12 +78,12 @@ class LedgerEntry(msgspec.Struct, kw_only=True):
 
     @property
     def installed_by_all(self) -> bool:
-        """Whether all members have the token and can use its domain keys."""
+        """Whether every active security module has installed this domain token and has the domain keys."""
         return self.members_that_must_install <= self.installed and not self._members_without_keys
 
     @property
     def pending_members(self) -> frozenset[ModuleId]:
-        """The members that the current stage waits for."""
+        """The security modules that must respond before the installation of this domain token can continue."""
         if self.stage is InstallationStage.ACCEPTED:
             return self.members_that_must_promise_install - self.promises.keys()
         if self.stage is InstallationStage.ABANDONING:
@@ -105,7 +105,7 @@ class LedgerEntry(msgspec.Struct, kw_only=True):
 
     @property
     def wire_encoding(self) -> bytes:
-        """The token as sent to modules: a delta from the previous token, or the whole token if it is the first."""
+        """This domain token as it is sent to modules: a delta from the previous version, or in full for version 1."""
         return encode_token_delta(self.successor) if self.predecessor.version else self.successor.encoded
 
     def check_install_promise(self, member: ModuleId, promise: bytes) -> None:
@@ -121,14 +121,14 @@ class LedgerEntry(msgspec.Struct, kw_only=True):
 
     @property
     def abandonment_proof(self) -> release.AbandonmentProof:
-        """The documents collected so far as evidence that the domain token is abandoned."""
+        """The evidence so far that operators cancelled this domain token: their request and the modules' consents."""
         return release.AbandonmentProof(
             self.successor.encoded, self.abandonment, tuple(self.releases[member] for member in sorted(self.releases))
         )
 
     @property
     def is_abandoned(self) -> bool:
-        """Whether the modules' signed confirmations prove that none has installed the token or ever will."""
+        """Whether the collected signatures prove that no module has installed this domain token or ever will."""
         try:
             release.require_abandoned(self.predecessor, self.successor.body.predecessor, self.abandonment_proof)
         except PromiseBroken:
@@ -151,7 +151,7 @@ class LedgerEntry(msgspec.Struct, kw_only=True):
         )
 
     def detect_stage_completion(self) -> InstallationEvent | None:
-        """Return the event that completes the current stage, or None while something is missing."""
+        """Return the event that moves this token's installation to its next stage; None if it must wait for modules."""
         if self.stage is InstallationStage.SPREADING and self.installed_by_all:
             return InstallationEvent.INSTALLED_BY_ALL
         if self.stage is InstallationStage.ACCEPTED and self.has_all_install_promises:
@@ -163,7 +163,10 @@ class LedgerEntry(msgspec.Struct, kw_only=True):
     def choose_next_message(
         self, member: ModuleId, abandonment_proof: release.AbandonmentProof | None
     ) -> Delivery | None:
-        """Return the next message for a member that has installed the previous token; None if it must wait."""
+        """Return the next message for a security module that is one domain version behind this token.
+
+        Returns None if the module must wait for other modules.
+        """
         if self.stage is not InstallationStage.INSTALLED and member not in release.get_modules_that_could_install(
             self.predecessor, self.successor
         ):
@@ -179,7 +182,11 @@ class LedgerEntry(msgspec.Struct, kw_only=True):
         return None
 
     def choose_message_after_install(self, member: ModuleId) -> Delivery | None:
-        """Return any further message for a member that has installed this token; None if there is none."""
+        """Return the next message for a module that already has this domain token; None if it needs none.
+
+        The coordinator may still need a signed statement from the module, or its help in getting the domain keys to a
+        new member.
+        """
         if self.abandonment and not self.statement:
             # Ingest returns the member's statement of installation, which modules that gave up the token need.
             return messages.Ingest(self.successor.encoded, ())
@@ -189,7 +196,7 @@ class LedgerEntry(msgspec.Struct, kw_only=True):
         return self._choose_key_transfer_message(member)
 
     def _choose_key_transfer_message(self, member: ModuleId) -> Delivery | None:
-        """Return the next message that is needed to transfer the domain keys to the new member."""
+        """Return the next message for this module in passing the domain keys to a module that joins the domain."""
         newcomer = self.new_member
         if newcomer is None:
             return None
@@ -237,35 +244,44 @@ class DomainTokenChain:
 
     @property
     def in_flight(self) -> LedgerEntry | None:
-        """The accepted token that is not installed everywhere yet."""
+        """The newest domain token and its progress, if some security modules have yet to install it; else None."""
         return self.entries[-1] if self.entries and self.entries[-1].stage is not InstallationStage.INSTALLED else None
 
     def verify(self, token: bytes, now: int | None) -> LedgerEntry:
-        """Verify that a token follows the newest one, and return its entry; raises like ``verify_next_token``."""
+        """Verify that a domain token is a valid next version of the domain.
+
+        Returns an object that tracks the token's installation, but does not add it to the chain. Raises the same errors
+        as ``verify_next_token``.
+        """
         state, position = self.newest
         return LedgerEntry(predecessor=state, successor=verify_next_token(state, position.hash, token, now))
 
     def append(self, entry: LedgerEntry) -> None:
-        """Add an entry that is already stored."""
+        """Add a domain token to this in-memory chain. The caller must first have saved it in the database."""
         self.entries.append(entry)
 
     def mark_abandoned(self) -> None:
-        """Remove the pending token from the chain, after the database has recorded it as abandoned."""
+        """Remove the newest domain token from memory, because operators have cancelled its installation.
+
+        Call this after the database has recorded the cancellation.
+        """
         entry = self.entries.pop()
         self.abandonment_proofs[entry.position.hash] = entry.abandonment_proof
 
     def get_entry(self, version: int) -> LedgerEntry | None:
-        """Return the entry of a version, or None."""
+        """Return the domain token with this version number and its installation progress; None if there is none."""
         return self.entries[version - 1] if 0 < version <= len(self.entries) else None
 
     def choose_next_message(
         self, member: ModuleId, position: DomainVersionReference | None, promised: bytes | None = None
     ) -> Delivery | None:
-        """Return the next message for a module, or None if it must wait.
+        """Return the next message that brings a security module closer to the newest domain version.
 
-        ``position`` is the version and hash of the token that the module has installed, None if there is none;
-        ``promised`` is the hash of the token that it promised to install next. A module with a token outside this chain
-        gets nothing: either the domain forked, or this chain is outdated.
+        ``position`` is the version and hash of the module's current domain token, or None if the module has none.
+        ``promised`` is the hash of the token that the module has committed to installing next.
+
+        Returns None if the module must wait. Also returns None if the coordinator does not know the module's current
+        token, which means that the domain has forked or that the coordinator is out of date.
         """
         if position is None:
             return messages.AdoptGenesis(self._genesis)
@@ -294,7 +310,7 @@ class DomainTokenChain:
         return follows and greeting.promised not in {None, *self.abandonment_proofs} and self.in_flight is None
 
     def list_members(self) -> Iterable[ModuleId]:
-        """Return the modules that are members before or after the pending token, sorted by id."""
+        """Return the sorted IDs of the domain's modules, including any that a change in progress adds or removes."""
         state, _ = self.newest
         before = self.entries[-1].predecessor.members_by_id if self.in_flight is not None else {}
         return sorted(before.keys() | state.members_by_id.keys())
@@ -313,5 +329,5 @@ class DomainTokenChainView:
 
     @property
     def state(self) -> DomainState:
-        """The newest state that all members have installed."""
+        """The newest version of the domain's members, operators and rules that all members have installed."""
         return self._ledger.installed[0]

@@ -22,13 +22,16 @@ class PublishedDocuments(Protocol):
 
     @property
     def installing_token(self) -> bytes | None:
-        """The last token whose installation started, even if it was completed or abandoned."""
+        """The domain token that a coordinator most recently began to install on the security modules, or None.
+
+        Its installation may since have been completed or cancelled.
+        """
 
     def token(self, version: int) -> bytes | None:
-        """Return the installed token of a version, or None."""
+        """Return the domain token for this version of the domain; None if that version has not been installed."""
 
     def promises(self, version: int, members: Iterable[ModuleId]) -> Mapping[ModuleId, bytes]:
-        """Return these members' signed promises to install the domain token of a version, as published."""
+        """Return the stored messages in which the given modules committed to installing this domain version."""
 
 
 async def rebuild_repository(
@@ -80,7 +83,7 @@ class _RepositoryWriter:
         self._clock = clock
 
     async def store_accepted(self, entry: LedgerEntry) -> None:
-        """Store a token as accepted."""
+        """Save a domain token in the database, marked as accepted by the coordinator but not yet installed."""
         await self._repository.save_submission(build_recovered_submission(entry, self._clock.now()))
 
     async def store_installed(self, entry: LedgerEntry, promises: Mapping[ModuleId, bytes], rival: bytes) -> None:
