@@ -54,18 +54,18 @@ class MetadataUpdateStore:
         self._is_enabled = False
 
     async def is_enabled(self) -> bool:
-        """Whether the installation's data format level is high enough for metadata update records.
+        """Whether changes to an object's metadata may be stored in a separate record. Once true, this stays true.
 
-        Below that level, services of an older version may be running, which ignore them. Once true, it stays true.
+        Older Keystead versions ignore such records, so they are enabled only after the upgrade is finished.
         """
         self._is_enabled = self._is_enabled or await self._read_format_level() >= METADATA_UPDATES_FORMAT_LEVEL
         return self._is_enabled
 
     async def read(self, name: ObjectName, envelope: str) -> tuple[ObjectMetadataUpdate | None, str]:
-        """Return an object's metadata update record and the record's ETag, or ``(None, "")`` if it has none.
+        """Return the record of later changes to an object's metadata and its ETag, or ``(None, "")`` if none exists.
 
-        ``envelope`` is the object's encryption header, which distinguishes it from other objects with the same name.
-        Raises DamagedAmendment if the record is corrupt.
+        ``envelope`` is the object's encryption header. The header is unique to each upload, so it tells apart objects
+        that had the same name. Raises DamagedAmendment if the record is corrupt.
         """
         if not await self.may_exist_for_bucket(name.bucket):
             return None, ""
@@ -81,7 +81,10 @@ class MetadataUpdateStore:
         return amendment, etag
 
     async def may_exist_for_bucket(self, bucket: str, /) -> bool:
-        """Whether a bucket has metadata update records, or is about to get its first one."""
+        """Whether any object in the bucket may have had its metadata updated after its upload.
+
+        This becomes true shortly before the first such update is written.
+        """
         # Also look for the amendments themselves. If only the bucket's marker object were checked and it got lost, all
         # objects would fall back to their original keys and tags.
         return bool(await self._cache.read(build_metadata_update_marker_path(bucket))) or await self._cache.has_objects(
@@ -124,7 +127,11 @@ class MetadataUpdateStore:
         return await self._store.put(path, content, condition)
 
     async def list_paths(self, name: ObjectName) -> tuple[str, ...]:
-        """Return the paths of the metadata update records of an object key, or of a bucket if the key is empty."""
+        """Return the paths of the records that hold later changes to objects' metadata.
+
+        If ``name`` has an object key, only the records for that key are listed. Otherwise all records for the bucket
+        are.
+        """
         if not await self.may_exist_for_bucket(name.bucket):
             return ()
         prefix = quote_name(build_metadata_update_path_prefix(name).partition("/")[2])

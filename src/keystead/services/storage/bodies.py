@@ -147,7 +147,11 @@ class RequestBody:
         return b"".join([data async for data in self])
 
     async def _send_continue(self) -> None:
-        """Send ``100 Continue`` if the client waits for it. A rejected client then never has to send its body."""
+        """Send ``100 Continue`` if the client is waiting for it.
+
+        This is done only when the body is first read, so that a client whose request is rejected earlier never has to
+        upload the body.
+        """
         if self._request.headers.get("Expect", "").lower() == "100-continue":
             await self._request.writer.write(b"HTTP/1.1 100 Continue\r\n\r\n")
             self._request.writer.output_size = 0

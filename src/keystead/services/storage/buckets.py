@@ -146,10 +146,10 @@ class BucketHandler:
         await self._records.remove(bucket)
 
     async def delete(self, received: ReceivedRequest, _http: BaseRequest) -> Response:
-        """Delete an empty bucket, with its unfinished uploads and the records of changes to its former objects.
+        """Delete an empty bucket, its unfinished uploads, and any metadata records that its objects left behind.
 
-        Raises ServiceError BucketNotEmpty while the bucket has versions of deleted objects, which could still be
-        restored. Not every object store checks for those.
+        Raises ServiceError BucketNotEmpty if the bucket still has old object versions or delete markers. This is
+        checked here because some object stores would delete the bucket anyway.
         """
         bucket = received.parsed.target.bucket
         decision = (await self._key_provider.authorize_request(received)).request
@@ -240,7 +240,7 @@ class BucketHandler:
         return Response(status=_get_success_status(received))
 
     async def forward(self, received: ReceivedRequest, http: BaseRequest) -> Response:
-        """Forward a request that only the object store handles, such as versioning or reading an object's lock."""
+        """Authorize a request and pass it on to the object store, as for GetBucketVersioning or GetObjectRetention."""
         body = await RequestBody(http, received.parsed.headers).read(_MAX_CONFIGURATION_BYTES)
         await self._key_provider.authorize_request(received)
         if (check := _BODY_VALIDATOR_BY_OPERATION.get(received.parsed.operation.name)) is not None:

@@ -151,7 +151,10 @@ class MetadataUpdateHandler:
         return await retry_on_conflict(attempt)
 
     async def _recheck_tags(self, stored_object: StoredObject, amended: ObjectMetadataUpdate) -> None:
-        """Undo a change of tags and raise LifecycleConflict, if it conflicts with a lifecycle rule added meanwhile."""
+        """Check an object's new tags again after writing them, in case a lifecycle rule was added in the meantime.
+
+        If the tags conflict with a rule, this restores the old tags and raises LifecycleConflict.
+        """
         try:
             await check_tag_change(self._store, stored_object, amended.tags)
         except LifecycleConflict:

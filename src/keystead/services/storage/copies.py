@@ -57,7 +57,8 @@ class CopyHandler(ObjectHandlerBase):
     async def copy(self, received: ReceivedRequest, http: BaseRequest) -> Response:
         """Serve CopyObject.
 
-        If an object is copied onto itself, only update its metadata, tags and KMS key if possible.
+        When an object is copied onto itself, this tries to update its metadata, tags and KMS key without rewriting its
+        content.
         """
         if _is_unchanged_self_copy(received.parsed):
             raise ServiceError(

@@ -36,9 +36,10 @@ class AuthenticationService(Protocol):
     """The part of the authentication service that the storage service calls."""
 
     def authorize(self, request: StorageRequest) -> Awaitable[AuthorizedStorageRequest]:
-        """Authorize an S3 request, and return the authenticated KMS requests that it needs.
+        """Authorize an S3 request.
 
-        Raises ServiceError, PeerUnavailable.
+        The result includes the KMS requests, such as Decrypt, that the storage service may then send on the client's
+        behalf. Raises ServiceError or PeerUnavailable.
         """
 
 
@@ -78,9 +79,10 @@ class DataKeyProvider:
         """By account; held while the account's default key is created."""
 
     async def authorize_request(self, received: ReceivedRequest, **extra_fields: Any) -> AuthorizedStorageRequest:  # noqa: ANN401 - fields of StorageRequest
-        """Authorize a request. ``extra_fields`` add what was read from its body or from the object store.
+        """Have the authentication service authorize an S3 request.
 
-        Raises ServiceError with Amazon S3's error code, or PeerUnavailable.
+        ``extra_fields`` sets further fields of the ``StorageRequest`` that is sent, such as the request body or an
+        object's encrypted data keys. Raises ServiceError with Amazon S3's error code, or PeerUnavailable.
         """
         target, source = received.parsed.target, received.parsed.source
         record = await self._records.read_cached(target.bucket) if target.bucket else b""
@@ -98,8 +100,9 @@ class DataKeyProvider:
     async def decrypt_data_keys(self, received: ReceivedRequest, *stored: Sequence[StoredDataKey]) -> list[Secret]:
         """Return the plaintext data keys that the request uses; the caller wipes them.
 
-        For each object, ``stored`` has its encrypted data key, followed by copies under older versions of the KMS key.
-        Those are tried if the security modules lack the newest version. Raises as ``authorize_request`` does.
+        Pass one sequence per object, with the encrypted copies of its data key, newest first. An older copy is tried if
+        the KMS key version of the newest one is missing, as after a restore from a backup. Raises the same errors as
+        ``authorize_request``.
         """
         return await _try_newest_first(stored, lambda chosen: self._decrypt(received, chosen))
 
@@ -128,10 +131,11 @@ class DataKeyProvider:
         copies_tags: bool = False,
         needs_plaintext: bool = False,
     ) -> DataKey:
-        """Re-encrypt a data key for the object that the request creates; raises as ``authorize_request`` does.
+        """Re-encrypt an existing object's data key for the object that the request creates.
 
-        ``stored`` is the source's encrypted data key, followed by fallbacks as in ``decrypt_data_keys``. The result
-        contains the plaintext key only if ``needs_plaintext`` is set.
+        ``stored`` lists the encrypted copies of the existing data key, newest first (see ``decrypt_data_keys``). The
+        result contains the plaintext key only if ``needs_plaintext`` is set. Raises the same errors as
+        ``authorize_request``.
         """
 
         async def encrypt(chosen: tuple[StoredDataKey, ...]) -> DataKey:

@@ -136,9 +136,10 @@ async def delete_objects(
 
 @asynccontextmanager
 async def _run_deletions(store: ObjectStore, deletions: Sequence[Deletion]) -> AsyncIterator[_DeletionPlan]:
-    """Yield a plan that splits deletions into accepted and rejected ones, and clean up when the context ends.
+    """Check a request's deletions, and yield which ones are accepted and which are rejected.
 
-    Within the context, the caller sends the accepted deletions to the object store.
+    Inside the ``with`` block, the caller sends the accepted deletions to the object store. Afterwards, this removes any
+    leftovers of deleted versions with the ID ``null``.
     """
     async with track_write(store, [deletion.name for deletion in deletions]) as write:
         # Wait for exclusive access before planning, so that two conditional deletions take turns instead of rejecting
@@ -213,7 +214,10 @@ async def _send_delete_objects(
 
 
 def _to_delete_object_headers(name: ObjectName, result: Element) -> dict[str, str]:
-    """Convert the DeleteObjects result of one version to DeleteObject's headers; raises ServiceError."""
+    """Build the headers of a DeleteObject response from the result of a batch deletion of a single version.
+
+    Raises ServiceError if the result reports an error.
+    """
     if (code := result.findtext("{*}Error/{*}Code")) is not None:
         known = code if code in ("AccessDenied", "PreconditionFailed") else "InternalError"
         raise ServiceError(known, result.findtext("{*}Error/{*}Message"))

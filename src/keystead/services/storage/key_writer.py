@@ -22,13 +22,15 @@ class PollingKeyWriter(KeyWriter):
         self._reader = reader
 
     async def apply(self, change: KeyTransaction, *, revokes_access: bool = False) -> None:  # noqa: ARG002 - it only creates
-        """Return once a new key is stored durably.
+        """Wait until a coordinator has durably stored the new key.
 
-        Raises DuplicateError if another key has its alias, and PeerUnavailable if no coordinator stores it in time. An
-        update of a key's last-used time is not worth waiting for, and raises RepositoryUnavailable immediately.
+        Raises DuplicateError if another key has the same alias, and PeerUnavailable on a timeout. If the change only
+        updates a key's last-used time, this raises RepositoryUnavailable immediately instead of waiting.
         """
         if all(key.replaces for key in change.keys):
-            raise RepositoryUnavailable("only the coordinator records when a key was last used")
+            raise RepositoryUnavailable(
+                "the storage service cannot update a key's last-used time; the coordinator will store it"
+            )
         for _ in range(_MAX_POLL_ATTEMPTS):
             if await self._reader.get_durable_record(change.keys[0].key_id) is not None:
                 return

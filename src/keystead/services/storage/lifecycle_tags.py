@@ -50,7 +50,11 @@ async def check_tag_change(store: ObjectStore, stored_object: StoredObject, tags
 
 
 async def put_lifecycle_rules(store: ObjectStore, amendments: MetadataUpdateStore, bucket: str, rules: bytes) -> None:
-    """Replace a bucket's lifecycle rules; raises LifecycleConflict if a new one would apply incorrectly."""
+    """Replace a bucket's lifecycle rules.
+
+    The object store evaluates rules against the tags that an object was uploaded with. Raises LifecycleConflict if a
+    new rule would give a different result for some object's current tags.
+    """
     former_rules = await read_lifecycle_rules(store, bucket)
     known = {(former.prefix, former.tags) for former in find_tag_filters(former_rules)}
     filters = [new for new in find_tag_filters(rules) if (new.prefix, new.tags) not in known]
@@ -126,9 +130,9 @@ async def _list_versions(store: ObjectStore, bucket: str, prefix: str) -> AsyncI
         if count >= _MAX_CHECKED_VERSIONS:
             raise ServiceError(
                 "NotImplemented",
-                f"A new lifecycle rule with tags can cover at most {_MAX_CHECKED_VERSIONS:,} versions. Some objects "
-                "in this bucket were changed after their upload, and the service must check that the rule is still "
-                "applied correctly to each version. Add rules with longer prefixes.",
+                f"A new lifecycle rule with a tag filter can cover at most {_MAX_CHECKED_VERSIONS:,} object versions "
+                "in this bucket, because some objects were modified after their upload and each version must be "
+                "checked. Split the rule into rules with longer prefixes, so that each covers fewer versions.",
             )
         async for name, entry in listing.read_page(prefix, *marker):
             marker, count = (name, entry.findtext("{*}VersionId", "")), count + 1

@@ -103,7 +103,7 @@ class ListingHandler:
 
 
 async def _fill_page(page: ListingPage, listing: ObjectStoreListing) -> None:
-    """Read pages of the object store until the client's page is full, or nothing is left."""
+    """Add entries from the object store's listing to ``page``, until the page is full or the listing ends."""
     name, identifier = encode_key_prefix(page.start_after), page.start_after_id
     if page.start_after and page.get_common_prefix(page.start_after) == page.start_after:
         name, identifier = name + MAX_UNICODE_CHARACTER, ""
@@ -121,7 +121,7 @@ async def _fill_page(page: ListingPage, listing: ObjectStoreListing) -> None:
 
 
 async def _fill_with_uploads(page: ListingPage, listing: ObjectStoreListing) -> None:
-    """Read all uploads, and fill the client's page in the order of their keys."""
+    """Read all multipart uploads, sort them by object key, and add them to ``page`` until it is full."""
     found: list[tuple[str, str, Element]] = []
     async for name, entry in listing.list_uploads(encode_key_prefix(page.prefix)):
         with suppress(FormatError):  # not written by the storage service
@@ -150,9 +150,9 @@ def encode_continuation_token(last: str) -> str:
 
 
 def decode_continuation_token(parameters: Mapping[str, str]) -> str:
-    """Return the name in a request's continuation token, or an empty string if it has no token.
+    """Return the object key or bucket name after which a listing continues; empty if there is no continuation token.
 
-    Raises ServiceError InvalidArgument.
+    Raises ServiceError InvalidArgument for a malformed token.
     """
     try:
         return b64decode(parameters.get("continuation-token", ""), altchars=b"-_", validate=True).decode()
@@ -161,7 +161,10 @@ def decode_continuation_token(parameters: Mapping[str, str]) -> str:
 
 
 def _parse_page_request(kind: ListingKind, parameters: Mapping[str, str]) -> ListingPage:
-    """Parse a listing's parameters into a page that the caller fills; raises ServiceError InvalidArgument."""
+    """Return an empty ``ListingPage`` with the prefix, delimiter, size and starting point that the client requested.
+
+    Raises ServiceError InvalidArgument for an invalid parameter.
+    """
     max_entries = parse_page_size(parameters, kind.page_size_parameter, MAX_PAGE_SIZE)
     after = parameters.get(
         "marker" if kind is OBJECT_LISTING and "list-type" not in parameters else kind.marker_parameter, ""
@@ -234,10 +237,10 @@ def _render_continuation(
 
 
 def _reorder_null_versions(entries: list[tuple[str, dict[str, str | int]]]) -> None:
-    """Move each version ``null`` in front of the older versions of its key, because SeaweedFS lists it last.
+    """Move the version with the ID ``null`` to its place among an object's versions; SeaweedFS always lists it last.
 
-    Other versions keep their order. Their timestamps are unreliable, because SeaweedFS updates them when a lock
-    changes.
+    The other versions are not sorted by timestamp, because SeaweedFS updates a version's timestamp when its Object Lock
+    settings change.
     """
 
     def is_newer(null: Mapping[str, str | int], other: Mapping[str, str | int]) -> bool:
@@ -259,7 +262,10 @@ def _get_id_marker_name(kind: ListingKind) -> str:
 
 
 def _convert_entry(entry: Element) -> dict[str, str | int]:
-    """Return an entry's fields except key and owner, with the client's ETag and the plaintext size."""
+    """Convert an entry of the object store's listing to the fields that the client sees, except Key and Owner.
+
+    Size becomes the plaintext size, and the ETag is converted with ``convert_etag_for_client``.
+    """
     members: dict[str, str | int] = {get_local_name(member): member.text or "" for member in entry if not len(member)}
     members.pop("Key", None)
     if "ETag" in members:

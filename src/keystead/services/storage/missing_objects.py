@@ -32,8 +32,8 @@ async def hide_missing_object(key_provider: DataKeyProvider, received: ReceivedR
 async def report_delete_marker(store: ObjectStore, received: ReceivedRequest) -> AsyncIterator[None]:
     """Replace NoSuchKey with the error that Amazon S3 returns if the requested version is a delete marker.
 
-    This applies to requests for tags, retention or a legal hold, and to the source of a copy. It must enclose
-    ``hide_missing_object``, so that only callers who may list the bucket learn of the marker.
+    This applies to requests for tags, retention or a legal hold, and to the source of a copy. Enter this context
+    manager before ``hide_missing_object``, so that only callers who may list the bucket learn of the marker.
     """
     try:
         yield

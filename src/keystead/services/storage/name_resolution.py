@@ -26,14 +26,18 @@ class ListedNameResolver:
 
     @property
     def is_near_query_limit(self) -> bool:
-        """Whether too few object store queries are left to resolve another name, so the listing page should end."""
+        """Whether the listing page should end early, because resolving names has taken too many requests.
+
+        Each page may send the object store ``_MAX_QUERIES_PER_PAGE`` requests, and a single name can need half of them.
+        """
         return self._query_count > _MAX_QUERIES_PER_PAGE // 2
 
     async def resolve(self, listed_name: str, has_prefix: Callable[[str], Awaitable[bool]]) -> str:
         """Recover an object's real name from a listing in which control characters were replaced with U+FFFD.
 
-        Returns the listed name if the query limit is reached. ``has_prefix`` queries whether the object store lists the
-        entry under a prefix. Raises ServiceError ServiceUnavailable if the entry has been deleted in the meantime.
+        Each possible character is tested with ``has_prefix``, which asks the object store whether the object's name
+        starts with a given string. After ``_MAX_QUERIES_PER_PAGE`` such tests, names are returned unchanged. Raises
+        ServiceError ServiceUnavailable if the object has been deleted in the meantime.
         """
         name, *rest = listed_name.split(_REPLACEMENT_CHARACTER)
         if (

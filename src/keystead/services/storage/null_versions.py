@@ -59,15 +59,20 @@ class ObjectVersions(msgspec.Struct, frozen=True, gc=False):
         return not self.has_null_delete_marker and any(not version.is_delete_marker for version in self.versions[:1])
 
     def check_deletion(self, version_id: str, deleted_together: Collection[str]) -> None:
-        """Raise ServiceError NotImplemented if deleting these versions would make SeaweedFS serve the wrong one."""
+        """Reject a deletion after which SeaweedFS would treat the wrong version of the object as the current one.
+
+        Raises ServiceError NotImplemented.
+        """
         remaining = [version for version in self.versions if version.id not in deleted_together]
         if (
             version_id == NULL_VERSION
             and self.has_null_delete_marker
             and len({_is_ascending_version_id(v.id) for v in remaining}) > 1
         ):
-            raise _build_unsupported_error(
-                "remove this delete marker while it hides versions that are newer than the marker",
+            raise ServiceError(
+                "NotImplemented",
+                "The object store (SeaweedFS) cannot remove this delete marker while it hides versions "
+                "that were written after it. "
                 "Download those versions, delete them by their version IDs, and try again.",
             )
         is_current = any(version.is_latest and version.id == version_id for version in self.versions)
@@ -75,22 +80,22 @@ class ObjectVersions(msgspec.Struct, frozen=True, gc=False):
         # If the times are equal, the version ``null`` is the older one: ``wait_after_suspending_versioning`` gives
         # newer ones a later timestamp.
         if is_current and remaining and null_modified is not None and null_modified > remaining[0].modified:
-            raise _build_unsupported_error(
-                "make the version with the ID null current again while there are older versions",
-                "To restore that version, copy it to the same object key. Or first delete it or the older versions.",
+            raise ServiceError(
+                "NotImplemented",
+                "The object store (SeaweedFS) cannot make the version with the ID null current again "
+                "while there are older versions. "
+                "To restore that version, copy it to the same object key. "
+                "Otherwise, first delete either that version or the older ones.",
             )
 
 
 def build_null_delete_marker_error() -> ServiceError:
     """Return the error for a deletion that would create a delete marker with the version ID ``null``."""
-    return _build_unsupported_error(
-        "delete an object that has versions while versioning is suspended",
+    return ServiceError(
+        "NotImplemented",
+        "The object store (SeaweedFS) cannot delete an object that has versions while versioning is suspended. "
         "Enable versioning for the deletion, or delete the versions by their ids.",
     )
-
-
-def _build_unsupported_error(action: str, remedy: str) -> ServiceError:
-    return ServiceError("NotImplemented", f"The object store (SeaweedFS) cannot {action}. {remedy}")
 
 
 def _is_ascending_version_id(version_id: str) -> bool:
@@ -140,9 +145,10 @@ async def require_new_version_visible(store: ObjectStore, name: ObjectName, vers
         await store.read(
             "DELETE", build_object_path(name), build_version_query(ObjectName(name.bucket, name.key, version_id))
         )
-        raise _build_unsupported_error(
-            "write an object that was deleted while versioning was suspended",
-            "Delete its delete marker with the version id null, and try again.",
+        raise ServiceError(
+            "NotImplemented",
+            "The object store (SeaweedFS) cannot write an object that was deleted while versioning was suspended. "
+            "Remove the object's delete marker (version ID null), and try again.",
         )
 
 

@@ -50,9 +50,10 @@ class ObjectLockHandler(ObjectHandlerBase):
         return Response(headers=extract_object_headers(response))
 
     async def _prepare_for_seaweedfs_lock(self, stored_object: StoredObject) -> None:
-        """Save an object's headers in a separate record, because SeaweedFS drops the content type when it locks.
+        """Save an object's headers in a separate record before its retention period or legal hold is set.
 
-        The content type is authenticated with the object's data key, so the object would be unreadable without it.
+        SeaweedFS drops the content type when either is set. The object's authentication tag covers the content type, so
+        the object would be unreadable without it.
         """
         name = stored_object.name
         if name.version in ("", NULL_VERSION):

@@ -289,7 +289,11 @@ class StoreError(ServiceError):
 
 
 def require_success(response: aiohttp.ClientResponse, body: bytes = b"") -> None:
-    """Raise StoreError, or ServiceError for a failure of the store itself, unless the request succeeded."""
+    """Raise an error unless the object store's response has a 2xx status.
+
+    If the client's request was at fault, the error is a StoreError, which is passed on to the client. If the object
+    store failed or rejected Keystead's credentials, it is ServiceError ServiceUnavailable.
+    """
     # NotImplemented is the only permanent server error, so clients must not be told to retry it.
     if response.status >= HTTPStatus.INTERNAL_SERVER_ERROR and response.status != HTTPStatus.NOT_IMPLEMENTED:
         raise build_store_unavailable_error()

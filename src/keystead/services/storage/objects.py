@@ -121,7 +121,8 @@ class ObjectHandler(ObjectHandlerBase):
         if not keys:  # an authentication service of version 0.2.0 grants none
             raise ServiceError(
                 "NotImplemented",
-                "Reading part sizes needs a newer authentication service. Use GetObject with partNumber.",
+                "Part sizes are unavailable until Keystead's authentication service is upgraded. "
+                "Until then, use GetObject with partNumber.",
             )
         with keys[0] as key:
             return await self._read_parts(stored_object, key)
@@ -221,7 +222,7 @@ async def _pad_stream(stream: AsyncIterable[bytes], size: int) -> AsyncIterator[
 
 
 def select_headers(headers: Mapping[str, str], names: Iterable[str]) -> dict[str, str]:
-    """Return the headers that have one of these names."""
+    """Return the entries of ``headers`` whose name is in ``names``."""
     return {name: headers[name] for name in names if name in headers}
 
 

@@ -44,9 +44,10 @@ class _Inconclusive(Exception):
 async def find_orphaned_metadata_updates(
     store: ObjectStore, scope: ObjectName, amendments: Collection[str]
 ) -> set[str]:
-    """Return the paths of those metadata update records whose objects have certainly been deleted or overwritten.
+    """Return the paths in ``amendments`` whose objects have certainly been deleted or overwritten.
 
-    ``scope`` names the object key that all the records belong to. If its key is empty, it names their bucket.
+    Each path is that of a record with later changes to an object's metadata. All of the records must belong to the
+    object key in ``scope``, or to the bucket in ``scope`` if no object key is given.
     """
     candidates = set(amendments)
     try:
@@ -99,7 +100,10 @@ async def _select_metadata_updates_of_object(store: ObjectStore, listed: ObjectN
 
 
 async def _list_objects(store: ObjectStore, scope: ObjectName, kind: ListingKind) -> AsyncGenerator[ObjectName, None]:
-    """Yield the objects or versions of a key or a bucket, without delete markers."""
+    """Yield a bucket's objects or object versions, depending on ``kind``, without delete markers.
+
+    If ``scope`` has an object key, only the entries with that key are yielded.
+    """
     listing, prefix = ObjectStoreListing(store, scope.bucket, kind), encode_object_key(scope.key)
     name = version = ""
     while listing.has_more:

@@ -57,9 +57,10 @@ class PartChecksumStore:
         part_checksums: Sequence[Mapping[str, str]],
         object_checksums: Mapping[str, str],
     ) -> None:
-        """Verify a client's checksums of the parts, each given by name and size, and of the whole object.
+        """Verify the checksums that a client sent for each part and for the whole object.
 
-        Raises ServiceError InvalidPart or BadDigest on a mismatch, and SealError or FormatError for a damaged record.
+        ``parts`` has the name of each part's checksum record, and the part's size. Raises ServiceError InvalidPart or
+        BadDigest on a mismatch, and SealError or FormatError for a damaged record.
         """
         if not object_checksums and not any(part_checksums):
             return

@@ -41,7 +41,8 @@ class BucketRecordReencryptor:
     async def poll(self) -> None:
         """Re-encrypt all bucket records if their key has been rotated; raises PeerUnavailable, ServiceError.
 
-        Once a later poll finds no record under an older key, it reports that to the authentication service.
+        When a call finds that all records already use the newest key, it tells the authentication service that the
+        rotation is complete.
         """
         newest = (await self._renew(self._generation, ())).generation
         if newest > self._generation and (newest == 1 or await self._reencrypt_all()):

@@ -135,7 +135,7 @@ def extract_object_headers(response: ClientResponse | StoreError) -> CIMultiDict
 
 
 def build_xml_response(body: bytes, headers: Mapping[str, str] | None = None) -> Response:
-    """Return a response with an XML body. A content type in ``headers`` describes an object and is dropped."""
+    """Return a response with an XML body. Any Content-Type in ``headers`` is replaced with ``application/xml``."""
     others = {name: value for name, value in (headers or {}).items() if name.lower() != "content-type"}
     return Response(body=body, headers=others, content_type=XML_CONTENT_TYPE)
 

@@ -87,9 +87,10 @@ class ObjectStoreListing:
         """Whether entries follow the page that was read last."""
 
     async def read_page(self, prefix: str, name: str, identifier: str) -> AsyncIterator[tuple[str, Element]]:
-        """Yield the names and entries of the next objects or versions after a name and version ID, in order.
+        """Yield the next page of the listing as pairs of object name and XML entry, in order.
 
-        Raises ServiceError, also if the object store reports more entries but makes no progress.
+        The page starts after the object ``name`` and its version ID ``identifier``. Raises ServiceError if the object
+        store fails, or if it claims to have more entries but returns none.
         """
         start = name, identifier
         if identifier == "null" and self._store.product is StoreProduct.CEPH:
@@ -105,7 +106,11 @@ class ObjectStoreListing:
             raise build_store_unavailable_error()
 
     async def list_uploads(self, prefix: str) -> AsyncIterator[tuple[str, Element]]:
-        """Yield all uploads with their names. SeaweedFS orders them by ID, and accepts only its own markers."""
+        """Yield the object name and XML entry of every unfinished multipart upload under a prefix.
+
+        The listing always starts at the beginning, because SeaweedFS sorts uploads by ID and accepts only pagination
+        markers that it issued itself.
+        """
         async for entry in self._list_upload_entries(prefix):
             has_prefix = partial(self._has_upload, entry.findtext("{*}UploadId", ""))
             yield await self.name_resolver.resolve(_get_listed_name(entry), has_prefix), entry
@@ -164,7 +169,10 @@ class ObjectStoreListing:
         return [element for element in page if get_local_name(element) in self._kind.entry_elements]
 
     async def _is_listed(self, entry: Element, name: str, identifier: str, prefix: str) -> bool:
-        """Whether an entry appears on the listing page for ``prefix`` that starts after this name and version ID."""
+        """Request one listing page for ``prefix``, and return whether it contains ``entry``.
+
+        The page starts after the object ``name`` and its version ID ``identifier``.
+        """
         return _identify_entry(entry) in map(_identify_entry, await self._fetch_page(prefix, name, identifier))
 
     async def _has_upload(self, upload: str, prefix: str) -> bool:
@@ -202,13 +210,17 @@ def _decode_listed_name(entry: Element) -> str:
 def _find_names_listed_out_of_order(name: str) -> Iterator[str]:
     """Yield the prefixes of ``name`` that sort before it but that SeaweedFS would list after it, shortest first.
 
-    SeaweedFS selects entries by the name of their directory, ``NAME.versions``, so that ``a.1txt`` comes before ``a``.
+    SeaweedFS paginates by directory name, which is the object name plus ``.versions``. For example, ``a`` should
+    precede ``a-b``, but ``a.versions`` sorts after ``a-b.versions``.
     """
     return (name[:size] for size in range(1, len(name)) if name[size:] < _VERSIONS_DIRECTORY_SUFFIX)
 
 
 def _select_versions_after(versions: list[Element], identifier: str) -> list[Element]:
-    """Return the versions of one object that follow this version ID, or all of them if it has been deleted."""
+    """Return the versions of an object that are listed after the version ``identifier``.
+
+    If that version has been deleted, all versions are returned. The exception is ``null``, which is always listed last.
+    """
     identifiers = [entry.findtext("{*}VersionId") for entry in versions]
     if identifier in identifiers:
         return versions[identifiers.index(identifier) + 1 :]

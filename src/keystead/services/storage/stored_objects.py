@@ -120,9 +120,10 @@ class ObjectReader:
         self._amendments = amendments
 
     async def find(self, name: ObjectName, conditions: Mapping[str, str], method: str = "HEAD") -> StoredObject:
-        """Return an object that meets the given HTTP conditions.
+        """Look up an object, subject to HTTP conditions such as If-Match.
 
-        Raises StoreError if there is none, and ServiceError if the storage service did not store it.
+        Raises StoreError if the object does not exist or does not meet the conditions. Raises ServiceError if the
+        object exists but is not in Keystead's encrypted format.
         """
         return await retry_on_conflict(lambda: self._find(name, conditions, method))
 
@@ -138,7 +139,11 @@ class ObjectReader:
             raise
 
     async def _open(self, name: ObjectName, conditions: Mapping[str, str], method: str) -> aiohttp.ClientResponse:
-        """Return the store's successful response for an object; raises as ``find`` does."""
+        """Request an object from the object store, and return the response with its body unread.
+
+        Raises StoreError if the object does not exist or does not meet the conditions, and ServiceError for other
+        failures.
+        """
         for _ in range(_MAX_CONFLICT_ATTEMPTS):
             response = await self._store.send(method, build_object_path(name), build_version_query(name), conditions)
             if response.status != HTTPStatus.OK:
@@ -151,7 +156,10 @@ class ObjectReader:
         raise StoreError(HTTPStatus.NOT_FOUND, b"")
 
     async def _build_stored_object(self, name: ObjectName, response: aiohttp.ClientResponse) -> StoredObject:
-        """Combine an object's headers with its later changes; raises FormatError if this service did not store it."""
+        """Build a ``StoredObject`` from an object's response headers and any later updates to its metadata.
+
+        Raises FormatError if the object is not in Keystead's encrypted format.
+        """
         is_version_ignored = name.version not in ("", "null") and _VERSION_ID_HEADER not in response.headers
         if is_version_ignored and self._store.product is StoreProduct.SEAWEEDFS:  # in a bucket without versions
             raise build_invalid_version_error()
@@ -195,7 +203,10 @@ class ObjectReader:
         return parse_tagging_document(tagging)
 
     async def _require_unchanged(self, name: ObjectName, response: aiohttp.ClientResponse) -> None:
-        """Raise Replaced if the object has been overwritten or deleted since ``response`` was received."""
+        """Check that the object has not been overwritten or deleted since ``response`` was received.
+
+        Otherwise, raises the exception ``Replaced``.
+        """
         current = await self._store.send("HEAD", build_object_path(name), build_version_query(name))
         current.close()
         if current.status >= HTTPStatus.INTERNAL_SERVER_ERROR:
@@ -213,8 +224,8 @@ class ObjectReader:
     ) -> AsyncGenerator[bytes, None]:
         """Yield the plaintext from ``start`` up to ``end``, reusing ``full_response`` if the object is already open.
 
-        Raises ServiceError before yielding any byte that fails authentication. Raises Replaced only before the first
-        byte.
+        Raises ServiceError before yielding any byte that fails authentication. If another request has overwritten or
+        deleted the object, the exception ``Replaced`` is raised before the first byte, never later.
         """
         try:
             parts = (
@@ -243,18 +254,24 @@ class ObjectReader:
         )
         (length,) = layout.MANIFEST_LENGTH_FIELD.unpack(tail[-layout.MANIFEST_LENGTH_FIELD.size :])
         if length > end:
-            raise FormatError("the manifest is longer than the object")
+            raise FormatError("the multipart object is damaged: its list of parts claims to be longer than the object")
         sealed = tail[: -layout.MANIFEST_LENGTH_FIELD.size][-length:]
         if len(sealed) < length:
             sealed = await self._read_range(stored_object, end - length, end)
         return layout.decode_manifest(streams.open_manifest(sealed, key.view), stored_object.size)
 
     async def open_ciphertext(self, stored_object: StoredObject) -> aiohttp.ClientResponse:
-        """Open the whole ciphertext of exactly this stored object; raises Replaced if it is gone."""
+        """Start downloading an object's encrypted content.
+
+        Raises the exception ``Replaced`` if the object has been overwritten or deleted since it was looked up.
+        """
         return await self._open_range(stored_object, 0, stored_object.stored_size)
 
     async def _open_range(self, stored_object: StoredObject, start: int, end: int) -> aiohttp.ClientResponse:
-        """Open a ciphertext range of exactly this stored object; raises Replaced if it is gone."""
+        """Start downloading a byte range of an object's encrypted content.
+
+        Raises the exception ``Replaced`` if the object has been overwritten or deleted since it was looked up.
+        """
         headers = {"range": f"bytes={start}-{end - 1}"}
         # A version with an ID is never replaced, and SeaweedFS 4.18 would test the condition on the current version.
         if stored_object.name.version in ("", "null"):

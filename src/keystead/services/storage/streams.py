@@ -63,10 +63,11 @@ async def encrypt_stream(
 async def decrypt_stream(
     content: ByteReader, plan: ReadPlan, label: Label, key: Buffer, header: bytes
 ) -> AsyncIterator[bytes]:
-    """Yield the requested plaintext from the ciphertext that a read plan covers.
+    """Decrypt a byte range of an object, and yield the plaintext.
 
-    ``header`` is the stream header of the first piece, if the plan does not read it. Raises SealError or FormatError
-    for modified content, before any byte of the affected segment is yielded.
+    ``plan`` says which encrypted segments ``content`` holds. If the range starts after the first segment of a part,
+    ``header`` must be that part's stream header. Raises SealError or FormatError for a modified segment, before any of
+    its bytes are yielded.
     """
     for piece in plan.pieces:
         size, last = compute_encrypted_stream_size(piece.part.size), count_segments(piece.part.size) - 1
@@ -89,7 +90,7 @@ async def _read_exactly(content: ByteReader, size: int) -> bytes:
     except IncompleteReadError:
         raise SealError("the stored object is truncated") from None
     except (aiohttp.ClientError, TimeoutError, OSError):
-        raise FormatError("the object store stopped sending") from None
+        raise FormatError("the download from the object store was interrupted") from None
 
 
 def _build_part_label(label: Label, part: Part) -> bytes:
@@ -116,6 +117,9 @@ def authenticate_metadata_headers(headers: Mapping[str, str], key: Buffer, rando
 
 
 def verify_metadata_headers(headers: Mapping[str, str], sealed: bytes, key: Buffer) -> None:
-    """Raise SealError unless these content headers and user metadata match the authentication tag ``sealed``."""
+    """Raise SealError unless an object's content headers and user metadata match their authentication tag.
+
+    ``sealed`` is the result of ``authenticate_metadata_headers``.
+    """
     nonce, content = sealed[:NONCE_BYTES], sealed[NONCE_BYTES:]
     unseal(key, Label.OBJECT_DESCRIPTION, nonce, content, encode_authenticated_headers(headers))

@@ -18,7 +18,10 @@ async def check_new_lifecycle_rules(store: ObjectStore, bucket: str, rules: byte
 
 
 async def check_versioning_suspension(store: ObjectStore, bucket: str) -> None:
-    """Raise ServiceError NotImplemented if the store could not apply the bucket's rules with versioning suspended."""
+    """Raise ServiceError NotImplemented if suspending versioning would break the bucket's lifecycle rules.
+
+    Ceph cannot expire objects while versioning is suspended.
+    """
     if store.product is StoreProduct.CEPH:
         _reject_expiration(await read_lifecycle_rules(store, bucket))
 

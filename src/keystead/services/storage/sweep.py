@@ -39,7 +39,7 @@ class OrphanRecordSweeper:
         """By prefix, the key at which the last sweep reached its limit."""
 
     async def run(self, report: Callable[[str], object]) -> None:
-        """Sweep until cancelled."""
+        """Once a day, delete the leftover metadata of objects and uploads that no longer exist, until cancelled."""
         await asyncio.sleep(FIRST_SWEEP_DELAY_SECONDS)
         while True:
             for sweep in (self.sweep_metadata_updates, self.sweep_uploads):
@@ -65,7 +65,11 @@ class OrphanRecordSweeper:
                 await self._store.read("DELETE", name)
 
     async def sweep_uploads(self) -> None:
-        """Delete the records of uploads that are absent from two listings of all buckets; raises ServiceError."""
+        """Delete the service's records of multipart uploads that no longer exist; raises ServiceError.
+
+        To guard against a faulty listing, the uploads of all buckets are listed twice, and an upload must be missing
+        both times.
+        """
         keys = await self._list_old_records(UPLOADS_PREFIX)
         for _ in range(2):
             if keys:
@@ -102,7 +106,10 @@ class OrphanRecordSweeper:
         return digests
 
     async def _list_old_records(self, prefix: str) -> list[str]:
-        """Return the next keys under a prefix of the system bucket that are old enough."""
+        """Return the object keys of the service's own records under a prefix that are more than a day old.
+
+        Listing stops at about MAX_RECORDS_PER_SWEEP keys, and the next call continues from there.
+        """
         start_after, newest = self._start_after.pop(prefix, ""), self._clock.now() - MIN_ORPHAN_AGE_MS
         query = f"list-type=2&prefix={quote_name(prefix)}" + (
             f"&start-after={quote_name(start_after)}" if start_after else ""

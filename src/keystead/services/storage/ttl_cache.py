@@ -23,11 +23,11 @@ class TtlCache:
         self._cached: OrderedDict[str, tuple[float, bytes]] = OrderedDict()
 
     async def read(self, name: str) -> bytes:
-        """Return the content of an object, which may be half a second old; empty if there is none."""
+        """Return an object's content, or empty bytes if the object does not exist. Cached for half a second."""
         return await self._fetch_cached(name, self._get_content)
 
     async def has_objects(self, path_prefix: str) -> bool:
-        """Whether there was an object under ``BUCKET/PREFIX/``, at most half a second ago."""
+        """Whether the object store has any object under ``BUCKET/PREFIX/``. The answer is cached for half a second."""
         return bool(await self._fetch_cached(path_prefix, self._get_first_key))
 
     async def _fetch_cached(self, name: str, fetch: Callable[[str], Awaitable[bytes]]) -> bytes:

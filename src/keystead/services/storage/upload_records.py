@@ -17,16 +17,16 @@ It is followed by the upload's digest and, for records of parts, a hyphen and a 
 
 
 def hash_upload(stored_path: str, upload_id: str) -> str:
-    """Return the digest that names the records of an upload to ``BUCKET/STORED_NAME``.
+    """Return a hash of a multipart upload's path and ID, which the service uses to name its records of that upload.
 
-    The digest includes the bucket and the object's name, so that someone who knows only the upload id cannot reach the
-    upload through another bucket.
+    ``stored_path`` is ``BUCKET/STORED_NAME``. It is included so that someone who knows only the upload ID cannot reach
+    the upload through another bucket.
     """
     return sha256(f"{stored_path}?{upload_id}".encode()).hex()
 
 
 async def list_upload_digests(store: ObjectStore, bucket: str) -> set[str]:
-    """Return the digests of all unfinished uploads in a bucket; raises ServiceError."""
+    """Return the hash of the path and ID of each unfinished multipart upload in a bucket; raises ServiceError."""
     listing = ObjectStoreListing(store, bucket, UPLOAD_LISTING)
     digests = {
         hash_upload(f"{bucket}/{name}", entry.findtext("{*}UploadId", ""))

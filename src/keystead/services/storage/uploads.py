@@ -211,7 +211,8 @@ class MultipartUploadHandler:
     async def _find_completed_etag(self, target: ObjectName, envelope: EnvelopeMetadata) -> str:
         """Return the object's ETag if this upload has already been completed, or else an empty string.
 
-        That happens when an earlier attempt completed the upload and was killed before it could record that.
+        This covers a retry after a service completed the upload in the object store but crashed before it saved the
+        ETag.
         """
         response = await self._store.send("HEAD", build_object_path(target))
         response.close()
@@ -354,7 +355,7 @@ def _build_envelope_record_path(target: ObjectName, upload: str) -> str:
 
 
 def _build_completion_record_path(target: ObjectName, upload: str) -> str:
-    """Return the path of the record with a completed upload's ETag. The object store deletes it after a day."""
+    """Return the path at which the ETag of a completed upload is saved. The saved ETag expires after a day."""
     return f"{SYSTEM_BUCKET}/{COMPLETED_UPLOADS_PREFIX}{hash_upload(build_object_path(target), upload)}"
 
 
@@ -367,10 +368,10 @@ def _build_completion_response(
 
 
 def _build_part_record_path(target: ObjectName, upload: str, part: ListedPart, suffix: str = "") -> str:
-    """Return the path of a record about one part of an upload.
+    """Return the path of a record about one part of a multipart upload.
 
-    Without a suffix, the record is a copy of a part that is below the minimum size. With one, it has other data about
-    the part.
+    If ``suffix`` is empty, the record is a copy of a part that is below the minimum size. If it is
+    ``_CHECKSUMS_SUFFIX``, the record holds the part's checksums.
     """
     return (
         f"{_build_envelope_record_path(target, upload)}-{part.number}-{sha256(part.etag.encode()).hex()[:32]}{suffix}"
@@ -396,7 +397,7 @@ def _require_part_number(received: ReceivedRequest) -> int:
 
 
 def _parse_part_number(text: str) -> int:
-    """Return the part number in a string, or 0 if it is not valid."""
+    """Convert a string to a part number; return 0 if it is not a valid one."""
     number = int(text) if _PART_NUMBER_PATTERN.fullmatch(text) else 0
     return number if number <= layout.MAX_PARTS else 0
 
@@ -444,7 +445,7 @@ def _parse_list_parts_response(response_body: bytes) -> list[tuple[ListedPart, i
 
 
 def _compute_etag(parts: list[ListedPart]) -> str:
-    """Return the ETag of an object with these parts, which Ceph 16 leaves empty in its response."""
+    """Compute a multipart object's ETag from its parts. This is needed because Ceph 16 returns an empty ETag."""
     digests = b"".join(bytes.fromhex(part.etag.strip('"')) for part in parts)
     return f'"{md5(digests, usedforsecurity=False).hexdigest()}-{len(parts)}"'
 

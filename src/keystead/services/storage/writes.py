@@ -28,11 +28,15 @@ async def write_object(
     _check_metadata(store, headers)
     if _has_condition(headers) and not await supports_conditional_put(store, name):
         if store.product is StoreProduct.CEPH:
-            raise _build_unsupported_error(
-                store, "ignores conditions on writes in a versioned bucket", "Use a bucket without versioning."
+            raise ServiceError(
+                "NotImplemented",
+                "The object store (Ceph) ignores conditions on writes in a versioned bucket. "
+                "Use a bucket without versioning.",
             )
-        raise _build_unsupported_error(
-            store, "evaluates conditions on this object incorrectly while versioning is suspended", "Enable versioning."
+        raise ServiceError(
+            "NotImplemented",
+            f"The object store ({store.product.value}) evaluates conditions on this object incorrectly "
+            "while versioning is suspended. Enable versioning.",
         )
     async with track_write(store, [name], is_conditional_upload=_has_condition(headers)) as write:
         if needs_exclusive_commit(store, is_conditional=write.is_conditional_upload):
@@ -94,7 +98,10 @@ async def _hold_last_chunk_until_commit(
 async def require_successful_write(
     store: ObjectStore, name: ObjectName, headers: Mapping[str, str], response: ClientResponse, body: bytes
 ) -> None:
-    """Raise ServiceError unless the response shows a successful write that readers will see."""
+    """Raise ServiceError unless the upload succeeded and the new object can be read.
+
+    A success status is not enough: SeaweedFS can hide the new version behind a delete marker, and Ceph can lose it.
+    """
     await store.require_written(build_object_path(name), headers, response, body)
     version_id = response.headers.get(VERSION_HEADER, "")
     await require_new_version_visible(store, name, version_id)
@@ -109,21 +116,24 @@ async def supports_conditional_put(store: ObjectStore, name: ObjectName) -> bool
 
 
 def check_new_upload(store: ObjectStore, headers: Mapping[str, str]) -> None:
-    """Raise ServiceError if a header of a new multipart upload is invalid, or if its object would lose one."""
+    """Raise ServiceError if the headers of a new multipart upload are invalid, or Ceph would not store them intact."""
     _check_metadata(store, headers)
     if store.product is StoreProduct.CEPH and any(
         name.startswith((TAGGING_HEADER, "x-amz-object-lock-")) for name in headers
     ):
-        raise _build_unsupported_error(
-            store, "loses the tags and locks of a multipart upload", "Set them after completing the upload."
+        raise ServiceError(
+            "NotImplemented",
+            "The object store (Ceph) loses the tags and locks of a multipart upload. "
+            "Set them after completing the upload.",
         )
 
 
 def check_upload_completion_conditions(store: ObjectStore, headers: Mapping[str, str]) -> None:
     """Raise ServiceError NotImplemented if the store would ignore a condition of CompleteMultipartUpload."""
     if store.product is StoreProduct.CEPH and _has_condition(headers):
-        raise _build_unsupported_error(
-            store, "ignores If-Match and If-None-Match of a multipart upload", "Use PutObject."
+        raise ServiceError(
+            "NotImplemented",
+            "The object store (Ceph) ignores If-Match and If-None-Match on a multipart upload. Use PutObject.",
         )
 
 
@@ -131,14 +141,12 @@ def _check_metadata(store: ObjectStore, headers: Mapping[str, str]) -> None:
     check_lock_headers(headers, store.clock.now())
     # The header names are authenticated with the object, so it would be unreadable if the store changed them.
     if store.product is StoreProduct.CEPH and (names := [name for name in headers if "_" in name]):
-        raise _build_unsupported_error(
-            store, f"changes the underscores in the header name {names[0]}", "Use hyphens in metadata names."
+        raise ServiceError(
+            "NotImplemented",
+            f"The object store (Ceph) changes the underscores in the header name {names[0]}. "
+            "Use hyphens in metadata names.",
         )
 
 
 def _has_condition(headers: Mapping[str, str]) -> bool:
     return any(name in headers for name in CONDITIONAL_WRITE_HEADERS)
-
-
-def _build_unsupported_error(store: ObjectStore, fault: str, remedy: str) -> ServiceError:
-    return ServiceError("NotImplemented", f"The object store ({store.product.value}) {fault}. {remedy}")
