@@ -116,7 +116,11 @@ class ArchivedTrail:
             )
 
     async def _find_position(self, status: archiving.TrailStatus) -> None:
-        """Find where archiving left off: the archived trail that matches the module's files, and its last file."""
+        """Find the last audit file that was archived, so that archiving can resume after it.
+
+        An archive can hold several audit trails of one module, for example after a restore. This method picks the trail
+        that agrees with the files on the module's disk.
+        """
         trails = _select_module_trails(status.module, await asyncio.to_thread(self._archive.list_trails))
         for count in range(len(trails), 0, -1):
             parts = await asyncio.to_thread(self._archive.list_audit_file_numbers, trails[count - 1], status.first - 1)
@@ -153,7 +157,11 @@ def _verify_audit_file(reader: TrailReader, part: bytes) -> tuple[bytes, TrailRe
 
 
 def _is_same_trail(archived: bytes, on_disk: bytes, *, is_next: bool) -> bool:
-    """Return whether a file on the module's disk equals the archived one or, with ``is_next``, follows it."""
+    """Return whether an archived audit file and a file on the module's disk belong to the same audit trail.
+
+    If ``is_next`` is false, the two files must be identical. If it is true, the file on disk must continue the archived
+    file's hash chain.
+    """
     if not is_next:
         return _verify_audit_file(TrailReader(), on_disk)[0] == archived
     _, reader = _verify_audit_file(TrailReader(), archived)
@@ -172,7 +180,10 @@ class AuditFileCleanup:
         self._key = key
 
     async def update(self, status: archiving.TrailStatus) -> None:
-        """Verify the oldest audit files in every archive, and let the module delete those past its retention limit."""
+        """Let the security module delete its expired audit files, after verifying their copies in every archive.
+
+        The module's own retention settings decide which files have expired.
+        """
         while status.due and self._copies and min(copy.last_archived_part for copy in self._copies) >= status.first:
             part = status.first
             digests = {(await asyncio.to_thread(_read_archived_file_digest, copy, part)) for copy in self._copies}
@@ -238,7 +249,8 @@ class EventDelivery:
         for copy in self._copies:
             if not copy.last_archived_part:
                 raise PeerUnavailable(
-                    f"audit file {part} may be in the archive {copy.name}, which has not responded yet"
+                    f"audit file {part} cannot be sent: the module has deleted it, "
+                    f"and the archive {copy.name} has not responded yet"
                 )
             archived = await asyncio.to_thread(copy.read, part)
             if archived is not None:
@@ -246,7 +258,10 @@ class EventDelivery:
         return None
 
     def _send(self, content: bytes) -> bytes:
-        """Send an audit file's events, and return the digest of its last block; empty if the file is damaged."""
+        """Send an audit file's events to the log collector, and return the digest of the file's last block.
+
+        Returns empty bytes if the file is damaged.
+        """
         reader = TrailReader()
         damage: list[Refusal] = []
         self._sink.send(_read_intact_entries(reader, content, damage))
@@ -289,14 +304,17 @@ class Archiver:
         """One entry for each combination of an audit trail and an archive or log collector."""
 
     def collect_samples(self) -> Iterator[Sample]:
-        """Return metric samples of how many audit files each destination lacks."""
+        """Yield a metric for each archive and log collector: the number of audit files that it has not received."""
         for name in dict.fromkeys(destination.name for destination in self._destinations):
             yield UNARCHIVED_AUDIT_FILES_METRIC.sample(
                 sum(destination.missing_count for destination in self._destinations if destination.name == name), name
             )
 
     async def run(self) -> None:
-        """Follow every module, including those that start later, until cancelled."""
+        """Archive and forward the audit trails of all security modules on this host, until cancelled.
+
+        Modules that start later are picked up automatically.
+        """
         followed: set[str] = set()
         async with asyncio.TaskGroup() as tasks:
             while True:
@@ -311,7 +329,10 @@ class Archiver:
                     )
 
     def _create_jobs(self, address: str) -> Iterator[Coroutine[object, object, None]]:
-        """Yield one coroutine for each destination of a module's audit trail, so that none waits for another."""
+        """Yield the polling loops for one module's audit trail: one per archive and log collector, one for cleanup.
+
+        The loops are separate so that a slow destination does not delay the others.
+        """
         source = ModuleTrailClient(self._network, address)
         copies = [ArchivedTrail(archive, source, self._report) for archive in self._archives]
         deliveries = [EventDelivery(sink, source, copies, self._disk, self._report) for sink in self._sinks]

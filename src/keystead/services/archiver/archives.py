@@ -27,13 +27,13 @@ class Archive(Protocol):
         """Return the numbers of a trail's audit files in ascending order, starting at ``first``."""
 
     def has_audit_file(self, trail: str, part: int) -> bool:
-        """Return whether the archive has an audit file."""
+        """Return whether the archive has file number ``part`` of this audit trail."""
 
     def read(self, trail: str, part: int, size: int = -1) -> bytes:
         """Return an audit file, or only its first ``size`` bytes."""
 
     def store(self, trail: str, part: int, content: bytes) -> None:
-        """Store an audit file durably; raises TrailBroken if a different file has this number."""
+        """Store an audit file durably. Raises TrailBroken if file number ``part`` exists with different content."""
 
 
 class DirectoryArchive:
@@ -54,7 +54,7 @@ class DirectoryArchive:
         return parse_audit_file_numbers((path.name for path in (self._directory / trail).iterdir()), first)
 
     def has_audit_file(self, trail: str, part: int) -> bool:
-        """Return whether the archive has an audit file."""
+        """Return whether the archive has file number ``part`` of this audit trail."""
         self._require_mounted()
         return (self._directory / trail / format_audit_file_name(part)).exists()
 
@@ -64,7 +64,7 @@ class DirectoryArchive:
             return file.read(size)
 
     def store(self, trail: str, part: int, content: bytes) -> None:
-        """Store an audit file durably; raises TrailBroken if a different file has this number."""
+        """Store an audit file durably. Raises TrailBroken if file number ``part`` exists with different content."""
         self._require_mounted()
         disk = self._disk(self._directory / trail)
         existing = disk.read(format_audit_file_name(part))
@@ -85,13 +85,13 @@ def format_audit_file_name(part: int) -> str:
 
 
 def select_trail_names(names: Iterable[str]) -> list[str]:
-    """Select the names of audit trails. Each module's trails are in the order in which they began."""
+    """Return the directory names that are valid names of audit trails, sorted by module and then oldest first."""
     parsed = [(match[1], int(match[2] or 1), match[0]) for match in map(_TRAIL_NAME_PATTERN.fullmatch, names) if match]
     return [name for _, _, name in sorted(parsed)]
 
 
 def parse_audit_file_numbers(names: Iterable[str], first: int) -> list[int]:
-    """Return the numbers in these audit file names in ascending order, starting at ``first``."""
+    """Return the sorted file numbers from a list of audit file names, leaving out numbers below ``first``."""
     numbers = (int(match[1]) for match in map(_AUDIT_FILE_NAME_PATTERN.fullmatch, names) if match)
     return sorted(number for number in numbers if number >= first)
 
@@ -107,4 +107,7 @@ def choose_next_trail_name(module: bytes, trails: Iterable[str]) -> str:
 def require_same_content(existing: bytes, content: bytes, trail: str, part: int) -> None:
     """Raise TrailBroken unless the archived file is identical to the one being stored."""
     if existing != content:
-        raise TrailBroken(f"the archive has a different audit file {part} in the trail {trail}; it is not replaced")
+        raise TrailBroken(
+            f"audit file {part} of the trail {trail} was not archived: "
+            "the archive already has a file with that number and different content"
+        )

@@ -50,7 +50,7 @@ class BucketArchive:
         return archives.parse_audit_file_numbers((name.removeprefix(directory) for name in names), first)
 
     def has_audit_file(self, trail: str, part: int) -> bool:
-        """Return whether the archive has an audit file."""
+        """Return whether the archive has file number ``part`` of this audit trail."""
         try:
             with _translate_errors():
                 self._client.head_object(Bucket=self._bucket, Key=self._make_object_key(trail, part))
@@ -68,7 +68,7 @@ class BucketArchive:
             return bytes(response["Body"].read())
 
     def store(self, trail: str, part: int, content: bytes) -> None:
-        """Store an audit file durably; raises TrailBroken if a different file has this number."""
+        """Store an audit file durably. Raises TrailBroken if file number ``part`` exists with different content."""
         try:
             with _translate_errors():
                 self._client.put_object(

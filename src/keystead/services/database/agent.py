@@ -76,11 +76,11 @@ class Agent:
         self._problem = "it has just started"
 
     def build_report(self) -> MonitoringReport:
-        """Return the metrics of all servers, and the problem of this host's server if it has one."""
+        """Return the metrics of all database servers, and the reason why this host's server is unhealthy, if it is."""
         return MonitoringReport(self._problem, tuple(self.monitor.list_samples()))
 
     def list_hosts(self) -> list[DatabaseHostAnnouncement]:
-        """Return this host and the others that it has accepted."""
+        """Return this host and the other hosts that it has verified and admitted to the database cluster."""
         return self._all_hosts
 
     async def run(
@@ -89,11 +89,11 @@ class Agent:
         others: Callable[[], Mapping[str, str]],
         is_upgraded: Callable[[], bool],
     ) -> None:
-        """Reconcile etcd and Patroni with the domain, once a second, until cancelled.
+        """Once a second, update etcd and Patroni to match the domain's list of hosts, until cancelled.
 
         ``domain`` returns the newest domain state, or None before the host is fully set up. ``others`` returns the
-        addresses of the other hosts' agents by name. ``is_upgraded`` returns whether all hosts support a certificate
-        for each service.
+        addresses of the other hosts' agents by name. ``is_upgraded`` returns whether all hosts run a Keystead version
+        in which each service has its own database client certificate.
         """
         try:
             while True:
@@ -255,7 +255,10 @@ class Agent:
         self._accepted = accepted
 
     def _write_certificates(self) -> bool:
-        """Write the certificates that etcd, PostgreSQL and the services trust; return whether the servers changed."""
+        """Write the certificates that etcd, PostgreSQL and the services trust.
+
+        Returns whether the list of server certificates has changed.
+        """
         servers = b"".join(host.server_certificate for host in self._all_hosts)
         if _write_if_changed(
             self._disk, files.CLIENT_CERTIFICATES_FILE, servers + b"".join(self._clients.list_trusted(self._all_hosts))
@@ -286,7 +289,7 @@ class Agent:
 
 
 async def _may_have_lost_changes(server: Queries) -> bool:
-    """Return whether this host's database reports lost changes that were not recovered, or cannot be queried."""
+    """Return True if this host's database reports an unresolved data loss. Also return True if the query fails."""
     try:
         ((has_table,),) = await server.fetch("SELECT to_regclass('lost_changes') IS NOT NULL")
         return bool(has_table and await server.fetch("SELECT 1 FROM lost_changes WHERE recovered = 0 LIMIT 1"))

@@ -76,14 +76,17 @@ class ClientCertificates:
         return trusted
 
     def list_revoked(self) -> list[str]:
-        """Return the hosts whose former, shared client certificate is no longer accepted."""
+        """Return the IDs of the hosts whose initial client certificate is revoked.
+
+        All services of a host share that certificate until each service switches to its own.
+        """
         return [signer for signer, record in self._records.items() if record.is_shared_revoked]
 
     async def synchronize(self, etcd: Etcd, hosts: Sequence[DatabaseHostAnnouncement]) -> None:
         """Publish this host's record, and load the records of all hosts; raises PeerUnavailable.
 
-        Call this only after PostgreSQL was given the result of ``list_trusted``, because the published record tells the
-        other hosts that this host's server accepts those certificates.
+        Call this only after PostgreSQL was given the result of ``list_certificates_to_trust``, because the published
+        record tells the other hosts that this host's server accepts those certificates.
         """
         published = await etcd.read_prefix(_ETCD_KEY_PREFIX)
         own_record = HostCertificatesRecord(
@@ -100,11 +103,17 @@ class ClientCertificates:
             self._records = records
 
     def uses_per_service_certificates(self) -> bool:
-        """Return whether each service on this host has switched to its own client certificate, which is permanent."""
+        """Return whether each service on this host has switched to its own client certificate.
+
+        The switch cannot be undone.
+        """
         return self._public.read(service_users.SERVICE_USERS_ACTIVE_MARKER_FILE) is not None
 
     def activate_if_accepted_by_all_hosts(self, serving: Collection[DatabaseHostAnnouncement]) -> None:
-        """Switch this host's services to their own certificates, if every serving host accepts all of them."""
+        """Switch this host to one client certificate per service, once the servers trust those certificates.
+
+        ``serving`` lists the hosts whose database servers must trust them: those that are reachable and up to date.
+        """
         own_record = self._records.get(self._own.signer.hex())
         if own_record is None or not own_record.certificates.keys() >= service_users.REQUIRED_DATABASE_SERVICES:
             return
@@ -116,7 +125,10 @@ class ClientCertificates:
     def _merge_records(
         self, published: Mapping[str, bytes], hosts: Sequence[DatabaseHostAnnouncement]
     ) -> dict[str, HostCertificatesRecord]:
-        """Return the record of each host. If the published one is missing or malformed, the stored one stays."""
+        """Return each host's client certificates, as published in etcd.
+
+        If a host's entry in etcd is missing or malformed, the copy that this host saved earlier is used.
+        """
         records = {}
         for host in hosts:
             signer = host.signer.hex()

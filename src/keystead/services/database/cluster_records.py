@@ -140,7 +140,8 @@ class ClusterStateStore:
     async def take_over(self, snapshot: EtcdSnapshot, voters: Collection[str], new_timeline: int) -> bool:
         """Give the leader key to this host's Patroni, which then promotes its server; return whether that was done.
 
-        Nothing changes unless Patroni's keys for the primary, its settings and all votes are as in the snapshot.
+        The write is a compare-and-swap against ``snapshot``, an earlier read of etcd. It fails if the leader, the
+        synchronous standby, the failover request, Patroni's settings or any vote has changed since that read.
         """
         lease = snapshot.get_lease(self._host)
         if not lease:  # without a lease the key would never expire

@@ -35,7 +35,7 @@ class _ClientApiMember(msgspec.Struct, frozen=True):
 
     @property
     def member(self) -> EtcdMember:
-        """The member as an ``EtcdMember``."""
+        """This entry from etcd's JSON response, converted to Keystead's own ``EtcdMember`` type."""
         return EtcdMember(self.id, self.name, ",".join(self.urls), self.is_learner)
 
 
@@ -117,7 +117,10 @@ class Etcd:
         await process.wait()
 
     async def list_members(self) -> list[EtcdMember]:
-        """Return all members; raises PeerUnavailable, also while this member is a learner."""
+        """Return all members of the etcd cluster.
+
+        Raises PeerUnavailable if the local etcd does not respond, or is still a learner (a non-voting member).
+        """
         response = await self._local.request_json("POST", "/v3/cluster/member/list", _MemberListResponse, {})
         if self._was_started_alone:  # otherwise an operator has just created the file, for the next start
             (self._folders.own / FORCE_NEW_CLUSTER_MARKER_FILE).unlink(missing_ok=True)
@@ -125,7 +128,10 @@ class Etcd:
         return [entry.member for entry in response.members]
 
     async def change_membership(self, step: MembershipChange) -> None:
-        """Apply a membership change; raises PeerUnavailable, also if etcd rejects it as unsafe for now."""
+        """Add, promote or remove a member of the etcd cluster.
+
+        Raises PeerUnavailable if etcd does not respond, or rejects the change as currently unsafe.
+        """
         adding = {"peerURLs": [format_member_url(step.host)], "isLearner": True}
         body = adding if step.action == "add" else {"ID": str(step.member)}
         await self._local.send("POST", f"/v3/cluster/member/{step.action}", body)

@@ -54,7 +54,7 @@ def list_old_data_directories(folder: Path) -> list[OldDataDirectory]:
 
 
 def measure_size(directory: Path) -> int:
-    """Return the bytes of all files below a directory; 0 if it does not exist."""
+    """Return the total size in bytes of all files below a directory; 0 if the directory does not exist."""
     size = 0
     for parent, _, names in os.walk(directory):
         for name in names:
@@ -66,9 +66,9 @@ def measure_size(directory: Path) -> int:
 def select_expired_directories(
     copies: Sequence[OldDataDirectory], now_ms: int, disk_bytes: int
 ) -> list[OldDataDirectory]:
-    """Return the old data directories that exceed the limits on age, number or total size.
+    """Return the old PostgreSQL data directories that exceed the limits on age, number or total size.
 
-    ``copies`` must be sorted oldest first. The newest directory expires only by age.
+    ``copies`` lists all old data directories, oldest first. The newest directory expires only by age.
     """
     kept = [copy for copy in copies if now_ms - copy.set_aside_at_ms < _RETENTION_MS][-MAX_OLD_DATA_DIRECTORIES:]
     while len(kept) > 1 and sum(copy.size_bytes for copy in kept) > MAX_DISK_FRACTION * disk_bytes:

@@ -37,6 +37,9 @@ class PrivilegeManager:
         return is_due
 
     async def has_grants(self) -> bool:
-        """Return whether the users and their privileges have been replicated to this server."""
+        """Return whether the services' database users already have their privileges on this server.
+
+        The privileges are granted on the primary, so a standby has them only after replication.
+        """
         ((found,),) = await self._database.fetch(_HAS_PRIVILEGES_SQL, (service_users.format_user_name("cryptography"),))
         return bool(found)

@@ -234,10 +234,10 @@ class Patroni:
         await self._local.send("POST", "/switchover", {"leader": self._name, "candidate": successor})
 
     async def update_settings(self, *, require_standby: bool | None) -> dict[str, Any]:
-        """Bring the shared settings up to date, and return those that were changed.
+        """Update Patroni's cluster-wide settings, and return those that were changed.
 
-        ``require_standby`` says whether changes wait while there is no synchronous standby, as in the first seconds
-        after a failover. None leaves that as it is.
+        If ``require_standby`` is True, commits block while there is no synchronous standby, as in the first seconds
+        after a failover. If it is False, they do not. If it is None, the current setting is kept.
         """
         current = await self._local.request_json("GET", "/config", dict[str, Any])
         patch = find_outdated_settings(current)

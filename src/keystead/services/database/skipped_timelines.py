@@ -30,13 +30,20 @@ class SkippedTimelineHistoryFiles:
         self._wal_directory = server_directory / DATA_DIRECTORY / "pg_wal"
 
     def build_pre_promote_command(self) -> str:
-        """Return the command with which Patroni copies the staged placeholders into PostgreSQL's log directory."""
+        """Return the shell command that Patroni runs just before it promotes this server.
+
+        The command copies placeholder timeline history files into ``pg_wal``, so that PostgreSQL skips those timeline
+        numbers.
+        """
         return shlex.join(
             ["/bin/sh", "-c", _COPY_MISSING_HISTORY_SCRIPT, str(self._staging_directory), str(self._wal_directory)]
         )
 
     def stage(self, first: int, last: int) -> None:
-        """Durably make the next promotion skip an inclusive range of timelines."""
+        """Write placeholder history files, so that the next promotion skips the timelines ``first`` to ``last``.
+
+        Both ends are included. The files are synced to disk, in a staging directory outside ``pg_wal``.
+        """
         self._staging_directory.mkdir(exist_ok=True)
         paths = [self._staging_directory / f"{timeline:08X}.history" for timeline in range(first, last + 1)]
         for path in paths:
@@ -49,12 +56,18 @@ class SkippedTimelineHistoryFiles:
                 os.close(descriptor)
 
     def clear_staged(self) -> None:
-        """Remove the staged placeholders, once the server has been promoted or follows another primary."""
+        """Delete the placeholder timeline history files that were prepared for a promotion.
+
+        Call this once the server has been promoted, or follows another primary.
+        """
         for path in self._staging_directory.glob("*.history"):
             path.unlink()
 
     def remove_unused(self) -> None:
-        """Remove the placeholder history files after the last real timeline. Standbys fetch the earlier ones."""
+        """Delete the placeholder history files in ``pg_wal`` whose numbers are above the highest real timeline.
+
+        Placeholders with lower numbers are kept, because standbys fetch them.
+        """
         for path in sorted(self._wal_directory.glob("*.history"), reverse=True):
             if path.read_bytes() not in {_PLACEHOLDER_HISTORY_CONTENT, b""}:  # a power cut can leave one empty
                 return

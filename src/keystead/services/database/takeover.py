@@ -112,9 +112,10 @@ class TakeoverParticipant:
             self.is_fenced, self._previous_vote = False, None
 
     async def _vote(self, snapshot: EtcdSnapshot, server: Queries) -> bool:
-        """Publish this server's WAL position as its failover vote, once the position has stopped moving.
+        """Publish this standby's WAL position in etcd, once the position has stopped moving.
 
-        Returns whether ``snapshot`` already contains that vote.
+        The published positions (*votes*) decide the failover: the standby that is furthest ahead is promoted. Returns
+        whether ``snapshot``, the last read of etcd, already contains this standby's position.
         """
         previous, self._previous_vote = self._previous_vote, None
         vote = self._previous_vote = await self._prepare_vote(snapshot.state.sync_revision, server)

@@ -54,7 +54,10 @@ class TrailFollower:
         """The Unix time at which the index last had everything that the module had written."""
 
     async def fetch_signed_account_chain_head(self, account: str) -> bytes:
-        """Return the module's signed position of an account's last audit record; raises PeerUnavailable, Refusal."""
+        """Ask the security module which audit record is an account's latest, and return the signed response.
+
+        Raises PeerUnavailable or Refusal.
+        """
         return (
             await query_audit_trail(
                 self._network, self._address, AccountChainEndRequest(account), AccountChainEndResponse
@@ -119,7 +122,7 @@ class TrailFollower:
         self._is_indexed = True
 
     def _index_blocks(self, response: LiveAuditFileChunk, written: bytes) -> None:
-        """Index the complete blocks that follow the position."""
+        """Index the complete audit file blocks in ``written``, and keep an incomplete last block for the next call."""
         position, view = self._position, memoryview(written)
         end, digest = 0, position.digest if position.end else INITIAL_CHAIN_DIGEST
         records: list[bytes] = []

@@ -94,7 +94,7 @@ class EventReader:
         del self._followers[address]
 
     async def catch_up(self, address: str) -> None:
-        """Index what a module has written so far. Failures of the module or the disk are only logged."""
+        """Index the new records in a security module's audit trail. If the module or the disk fails, only log that."""
         try:
             await self._followers[address].catch_up()
         except (PeerUnavailable, Refusal, sqlite3.Error) as error:
@@ -114,7 +114,7 @@ class EventReader:
             await asyncio.sleep(CLEANUP_INTERVAL_SECONDS)
 
     async def _upgrade_index(self) -> None:
-        """Add the events that an earlier Keystead version indexed to the event counters.
+        """Count the events that were indexed before the index had event counters.
 
         Works in batches, so that queries are served in between.
         """
@@ -139,7 +139,11 @@ class EventReader:
         return COUNTS_CODEC.encode(tuple(counts))
 
     def _find_modules(self, account: str) -> dict[ModuleId, TrailFollower | None]:
-        """Return the running modules with their trail readers, and the other modules that have an account's events."""
+        """Return the security modules that may have audit events of this account, each with its trail follower.
+
+        The result includes all running modules. A stopped module is included, with None as its follower, if the index
+        has events of the account from it.
+        """
         followers = {follower.module: follower for follower in self._followers.values() if follower.module is not None}
         modules = sorted(followers.keys() | self._index.list_modules(account))
         return {module: followers.get(module) for module in modules}
@@ -190,15 +194,19 @@ class EventReader:
         return AuditTrailEvents(module, statement, since if last else 0, until, uses, has_more)
 
     def _get_time_range(self, module: ModuleId, follower: TrailFollower | None, account: str) -> tuple[int, int]:
-        """Return the period for which the index has an account's events. The start is 0 if none were removed."""
+        """Return the start and end of the period for which the index has an account's events from one module.
+
+        The start is 0 if the index goes back to the account's first event.
+        """
         since, until = self._index.get_time_range(module, account)
         until = follower.complete_until_ms if follower is not None and follower.complete_until_ms else until
         return min(since, self._clock.now()), until
 
     async def _catch_up_account(self, follower: TrailFollower | None, module: ModuleId, account: str) -> bytes:
-        """Index all of an account's audit records, and return the module's signed position of the last one.
+        """Index the audit records that a security module has written for an account so far.
 
-        Returns empty bytes if the module or the disk fails or is too slow.
+        Returns the module's signed statement of which record is the account's latest. Returns empty bytes if the module
+        or the disk fails or is too slow.
         """
         if follower is not None:
             with suppress(PeerUnavailable, Refusal, sqlite3.Error, TimeoutError):
@@ -215,8 +223,8 @@ class EventReader:
     ) -> tuple[tuple[bytes, ...], bool]:
         """Return enough audit records for a page, newest first, and whether there are more.
 
-        Unless the query filters by an attribute, the result ends with one group of records from before the query's
-        start time, if there is one.
+        The audit trail stores records in groups, which are verified as a whole. Unless the query filters by an
+        attribute, the result also includes the newest group from before the query's start time, if there is one.
         """
         found: list[bytes] = []
         events = size = 0
