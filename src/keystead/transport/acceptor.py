@@ -23,7 +23,10 @@ class SiblingProcesses(Protocol):
     """Other processes that accept connections on the same socket."""
 
     def compute_accept_delay(self) -> float | None:
-        """Return the seconds to wait so that a sibling process can accept first; None to not accept at all."""
+        """Return how many seconds to wait before accepting a connection, so that a less busy process can take it.
+
+        Returns None if this process should not accept the connection.
+        """
 
     def publish_connection_count(self) -> None:
         """Let the siblings know that this process has accepted a connection."""
@@ -113,7 +116,7 @@ class Acceptor:
         self._accept()
 
     def _accept(self) -> None:
-        """Accept one connection. If more are waiting, the event loop calls again after it served others."""
+        """Accept one connection. If more are waiting, the event loop calls this method again in its next iteration."""
         try:
             connection, _ = self._listener.accept()
         except (BlockingIOError, ConnectionError):  # the client has disconnected
@@ -135,7 +138,10 @@ class Acceptor:
             connection.close()
 
     def _serve_on_freed_descriptor(self, connection: socket.socket) -> None:
-        """Move a connection to a freed file descriptor, so that it does not occupy a reserved one."""
+        """Serve a connection after moving it to the file descriptor that an idle connection has just released.
+
+        This keeps the last RESERVED_FILE_DESCRIPTORS descriptors free for the process's own files and sockets.
+        """
         with connection, suppress(OSError):
             self._serve(connection.dup())
 
@@ -171,8 +177,9 @@ class Acceptor:
     def _has_descriptor_reserve(self, connection: socket.socket) -> bool:
         """Return whether RESERVED_FILE_DESCRIPTORS descriptors remain free after accepting a connection.
 
-        A new connection gets the lowest free descriptor number, so this tests whether a number that much higher can be
-        allocated. It cannot simply read the limit, because a security module's sandbox forbids that system call.
+        A new connection gets the lowest free descriptor number. This method adds RESERVED_FILE_DESCRIPTORS to that
+        number, and tries to allocate a descriptor at or above the sum. It cannot simply read the limit, because a
+        security module's sandbox forbids that system call.
         """
         try:
             os.close(fcntl.fcntl(connection, fcntl.F_DUPFD_CLOEXEC, connection.fileno() + RESERVED_FILE_DESCRIPTORS))

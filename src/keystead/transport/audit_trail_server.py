@@ -33,11 +33,11 @@ class ArchivableTrail(Protocol):
     def rotate_file_if_older(self, moment: int) -> None:
         """Close the current audit file for writing if its first record is older than ``moment``.
 
-        Raises NotWrittenDown if the audit trail cannot be written.
+        If writing to the disk fails, this raises the exception ``NotWrittenDown``.
         """
 
     def is_file_needed_for_restart(self, part: int) -> bool:
-        """Return whether the service that writes the trail needs this audit file to continue it after a restart."""
+        """Return whether the service needs this audit file in order to resume its audit trail after a restart."""
 
     def get_disk_usage(self) -> LogDiskUsage:
         """Return the oldest audit file's number, and the used and free disk space."""
@@ -48,7 +48,7 @@ class ArchivableTrail(Protocol):
     def remove(self, part: int, digest: bytes) -> None:
         """Remove the oldest audit file, provided that its hash chain ends with ``digest``.
 
-        Raises NotArchived, NotWrittenDown, OSError.
+        Raises NotArchived if the file may not be removed. Raises NotWrittenDown or OSError if a disk operation fails.
         """
 
 
@@ -113,7 +113,7 @@ class ArchiverConnection(ChannelHandler):
                 self._remove_file(request)
                 return archiving.RemoveAuditFileResponse()
             case _:
-                raise FormatError("only security modules support this request")
+                raise FormatError("this request can only be sent to a security module")
 
     def _build_status(self) -> archiving.TrailStatus:
         trail, now = self._trail, self._clock.now()
@@ -127,7 +127,8 @@ class ArchiverConnection(ChannelHandler):
     def _remove_file(self, request: archiving.RemoveAuditFileRequest) -> None:
         """Remove an audit file that the archiver has stored.
 
-        Raises SignatureError, NotArchived, or NotWrittenDown if the disk fails.
+        Raises SignatureError unless the archiver signed the request. Raises NotArchived if the file may not be removed.
+        If the disk fails, the exception is ``NotWrittenDown``.
         """
         if self._policy.archiver is None:
             raise SignatureError("no archiver is configured")

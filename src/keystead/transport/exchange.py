@@ -70,7 +70,7 @@ class RequestConnection(ChannelHandler):
         self._response_task: asyncio.Task[None] | None = None
 
     def on_channel_open(self, channel: Channel) -> None:
-        """Store the channel for the response."""
+        """Keep the client's connection, so that the response can be sent on it later."""
         self._channel = channel
 
     def on_channel_message(self, message: Buffer) -> None:

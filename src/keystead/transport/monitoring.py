@@ -23,14 +23,14 @@ class ReportSender(ChannelHandler):
         self._sending: asyncio.Task[None] | None = None
 
     def on_channel_open(self, channel: Channel) -> None:
-        """Send the report as soon as it is ready."""
+        """Collect this process's health status and metrics, and send them to the client that has connected."""
         self._sending = asyncio.get_running_loop().create_task(self._send(channel))
 
     def on_channel_message(self, message: Buffer) -> None:
         """Ignore the message, because monitoring sockets take no requests."""
 
     def on_channel_close(self) -> None:
-        """Cancel the report."""
+        """Stop collecting the health status and metrics, because the client has disconnected."""
         if self._sending is not None:
             self._sending.cancel()
 
@@ -86,7 +86,7 @@ class _ReportReceiver(ChannelHandler):
             self.report.set_exception(error)
 
     def on_channel_close(self) -> None:
-        """Fail unless the report has arrived."""
+        """Fail the waiting caller with PeerUnavailable if the process disconnected before it sent its status."""
         if not self.report.done():
             self.report.set_exception(PeerUnavailable("the process closed the connection without a report"))
             self.report.exception()  # marks it as retrieved, in case nobody awaits it

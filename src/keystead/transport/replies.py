@@ -18,7 +18,7 @@ _PENDING_RESULT_SENTINEL: Final = object()
 
 
 class PendingReply(msgspec.Struct, Generic[T], eq=False):
-    """A reply that has not arrived yet. Await it once, from a task or a coroutine run by ``run_without_task``."""
+    """A reply that has not arrived yet. Await it once, from a task or a coroutine run by ``run_coroutine_inline``."""
 
     _result: Any = _PENDING_RESULT_SENTINEL
     _coroutine: RequestCoroutine | None = None
@@ -79,7 +79,7 @@ async def ensure_task() -> None:
 
 
 class _RunningCoroutineState:
-    """Tracks the coroutine that ``run_without_task`` is currently running."""
+    """Tracks the coroutine that ``run_coroutine_inline`` is currently running."""
 
     __slots__ = ("coroutine", "tasks")
 

@@ -2,7 +2,7 @@
 
 If no batch is in flight, one is sent as soon as the event loop has no more requests to read. Otherwise it is sent when
 the previous batch returns. Batches therefore grow with the load, and a lone request does not wait. Once
-PIPELINE_THRESHOLD_REQUESTS are waiting, they are sent as a second batch in flight, so that both processes work in
+MIN_REQUESTS_FOR_SECOND_BATCH are waiting, they are sent as a second batch in flight, so that both processes work in
 parallel instead of taking turns.
 
 One service is active, normally the one on this host. The others stay connected, and take over if it disconnects, stops
@@ -128,7 +128,7 @@ class AuthenticationClient:
         self._ticker: asyncio.TimerHandle | None = None
 
     def collect_samples(self) -> Iterator[metrics.Sample]:
-        """Return the metric samples about batches."""
+        """Return the metrics for the batches of requests that are sent to the authentication service."""
         return self._batch_metrics.collect_samples(len(self._waiting), "authentication", "")
 
     def authenticate(self, request: AuthenticationRequest | KmipRequest) -> PendingReply[AuthenticatedRequest]:
@@ -161,7 +161,7 @@ class AuthenticationClient:
         return verdict
 
     async def run(self) -> None:
-        """Keep the services connected until cancelled, then fail the pending requests."""
+        """Maintain a connection to each authentication service until cancelled, then fail the queued requests."""
         self._enforce_timeouts()
         try:
             async with asyncio.TaskGroup() as tasks:
@@ -270,9 +270,10 @@ class AuthenticationClient:
         self._flush_soon()
 
     def _update_service_readiness(self, service: "_ServiceConnection", *, can_vouch: bool) -> bool:
-        """Record whether an authentication service has a session with the security modules of every region.
+        """Record whether an authentication service is ready, and choose the service for new requests again.
 
-        Returns True if it does not and new batches now go to another service.
+        A service is ready if it has a session with the security modules of every region. Returns True if the service is
+        not ready and another one has taken over.
         """
         service.can_vouch = can_vouch
         self._choose_service()
@@ -319,7 +320,10 @@ class AuthenticationClient:
         return not self._in_flight or (len(self._in_flight) == 1 and len(self._waiting) >= PIPELINE_THRESHOLD_REQUESTS)
 
     def _probe(self, service: "_ServiceConnection") -> None:
-        """If there are several services, send this one an empty batch to check that it responds and is ready."""
+        """Check an idle authentication service's health by sending it a batch with no requests.
+
+        Does nothing if it is the only configured authentication service.
+        """
         if len(self._addresses) > 1 and service.channel is not None and not service.in_flight:
             self._send(service.channel, service.in_flight, [])
 
@@ -336,7 +340,7 @@ class AuthenticationClient:
             _fail_request(self._waiting.popleft())
 
     def _is_unresponsive(self, service: "_ServiceConnection") -> bool:
-        """Return whether a service has taken too long for its oldest batch.
+        """Return whether an authentication service's response to its oldest batch of requests is overdue.
 
         If there is no other service to fail over to, the limit is the request timeout instead of the shorter failover
         timeout.
@@ -379,7 +383,7 @@ class _ServiceConnection(ChannelHandler):
         self._owner = owner
 
     def on_channel_open(self, channel: Channel) -> None:
-        """Store the channel."""
+        """Keep the new connection to the authentication service, for sending requests to it."""
         self.channel = channel
 
     def on_channel_message(self, message: Buffer) -> None:
@@ -398,7 +402,7 @@ class _ServiceConnection(ChannelHandler):
             self.close()
 
     def on_channel_close(self) -> None:
-        """Notify the owner."""
+        """Tell the ``AuthenticationClient`` that the connection has closed, so that it resends unanswered requests."""
         self.close()
 
     def close(self) -> None:

@@ -70,10 +70,12 @@ async def fetch_status(network: Network, address: str) -> coordination.DomainSta
 async def fetch_format_levels(
     network: Network, address: str, raise_to: int | None = None
 ) -> coordination.FormatLevelStatus:
-    """Return the current format level and the levels that the modules support. ``raise_to`` raises the level first.
+    """Return the data format level in use, and the levels that the security modules support.
 
-    Raises ProcessesTooOld, or PeerUnavailable, also if the coordinator is of version 0.1.0 and does not know the
-    request.
+    If ``raise_to`` is given, the coordinator first increases the level to that number. If some process does not support
+    it, this raises ProcessesTooOld.
+
+    Raises PeerUnavailable if the coordinator does not respond, or runs version 0.1.0, which does not know this request.
     """
     request = (
         coordination.FormatLevelStatusRequest() if raise_to is None else coordination.RaiseFormatLevelRequest(raise_to)
@@ -122,7 +124,7 @@ class _Connection(ChannelHandler):
         self._response.cancel()
 
     async def connect(self, network: Network, address: str) -> None:
-        """Connect; raises PeerUnavailable."""
+        """Connect to the coordinator; raises PeerUnavailable if it cannot be reached."""
         await network.connect(address, self)
 
     async def connect_with_retry(

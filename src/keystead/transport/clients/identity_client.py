@@ -47,7 +47,7 @@ class IdentityClient:
         self._in_flight_slots = asyncio.Semaphore(MAX_REQUESTS_IN_FLIGHT)
 
     def set_addresses(self, address: str, remote: Sequence[str] = ()) -> None:
-        """Replace the addresses. Requests in flight still get their responses."""
+        """Replace the addresses of the authentication services. Requests in flight still get their responses."""
         self._addresses = tuple(dict.fromkeys((address, *remote)))
 
     async def send_request(self, signed: AuthenticationRequest, body: bytes) -> IdentityResponse:
@@ -60,7 +60,7 @@ class IdentityClient:
         except TimeoutError:
             if connection is not None:
                 connection.close()
-            raise PeerUnavailable("the authentication service does not answer") from None
+            raise PeerUnavailable("the authentication service did not respond in time") from None
 
     def close(self) -> None:
         """Close all connections."""

@@ -55,9 +55,9 @@ class IdentityStoreClient:
     ) -> NewerIdentityStore | None:
         """Return the other host's identity store if it is newer than ``generation`` or has a different fingerprint.
 
-        ``known_key_id`` identifies the key that this host has. Raises PeerUnavailable if the service does not respond,
-        for example because it runs version 0.2 or does not know this operator yet. Raises Refusal if the response is
-        invalid.
+        ``known_key_id`` is the ID of the key that encrypts this host's identity store. Raises PeerUnavailable if the
+        other host's service does not respond, for example because it runs version 0.2 or does not know this host's
+        service yet. Raises Refusal if the response is invalid.
         """
         nonce = self._randomness.token(authentication.CHALLENGE_BYTES)
         try:
@@ -69,7 +69,7 @@ class IdentityStoreClient:
                 )
         except TimeoutError:
             self.close()
-            raise PeerUnavailable("the authentication service does not answer") from None
+            raise PeerUnavailable("the authentication service did not respond in time") from None
         except (PeerUnavailable, Refusal):
             self.close()
             raise

@@ -22,7 +22,10 @@ class KeyStoreClient:
         """The address that responded most recently comes first."""
 
     async def send_request(self, request: bytes) -> bytes:
-        """Return the response; raises PeerUnavailable."""
+        """Send a request to the key store service, and return its response.
+
+        Raises PeerUnavailable if no instance of the service responds.
+        """
         failure = PeerUnavailable("no key store service is configured")
         for address in list(self._addresses):
             try:

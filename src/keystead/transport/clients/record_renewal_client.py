@@ -33,7 +33,7 @@ async def reseal_records(
                 raise FormatError("the authentication service returned the wrong number of records")
             return response
     except TimeoutError:
-        raise PeerUnavailable("the authentication service does not answer") from None
+        raise PeerUnavailable("the authentication service did not respond in time") from None
     except Refusal as refusal:
         raise PeerUnavailable(f"the authentication service failed to re-encrypt the records: {refusal}") from None
     finally:

@@ -115,7 +115,7 @@ class _BoundedReader(io.RawIOBase):
         self._remaining_bytes = client.max_response_bytes
 
     def readable(self) -> bool:
-        """Return True."""
+        """Report that this stream supports reading, as ``io.BufferedReader`` requires."""
         return True
 
     def readinto(self, buffer: Any) -> int | None:  # noqa: ANN401, any buffer

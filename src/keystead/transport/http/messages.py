@@ -56,7 +56,10 @@ class HttpRequest(msgspec.Struct, frozen=True, gc=False):
     """Approximate memory use in bytes."""
 
     def get_header(self, index: int | None) -> bytes:
-        """Return the header value at an index from ``names``; empty if the index is None."""
+        """Return a header's value, given its position, as in ``request.get_header(request.names.host)``.
+
+        Returns empty bytes if the position is None, which means that the request has no such header.
+        """
         return b"" if index is None else self.values[index]
 
 

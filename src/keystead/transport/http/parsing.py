@@ -102,9 +102,9 @@ _REJECTION_ERRORS: Final = MappingProxyType(
 def build_rejection_responses(
     content_type: str, encode_error: Callable[[str, str], bytes]
 ) -> Mapping[Rejection, bytes]:
-    """Return the complete response for each rejection, after which the connection closes.
+    """Return a complete HTTP response for each reason to reject a request, such as a malformed or oversized one.
 
-    ``encode_error`` returns the body for an error code and message.
+    Every response has ``Connection: close``. ``encode_error`` returns the body for an error code and message.
     """
     responses = {}
     for reason, (status, code, message) in _REJECTION_ERRORS.items():
@@ -228,7 +228,10 @@ class RequestReader:
             start = end
 
     def _check_size(self, data: bytes, start: int, end: int) -> None:
-        """Reject a request that exceeds its size limit between ``start`` and ``end``, or is malformed before that."""
+        """Reject the request if the new bytes, ``data[start:end]``, take it over its size limit.
+
+        The bytes within the limit are parsed first, so that a syntax error in them is reported instead.
+        """
         max_bytes = self._head_limit + (0 if self.is_in_head else self._limits.max_body_bytes)
         if self._received_bytes > max_bytes:
             reason = Rejection.HEAD_TOO_LARGE if self.is_in_head else Rejection.BODY_TOO_LARGE
@@ -245,12 +248,15 @@ class RequestReader:
         return len(data) if end < 0 else end + len(_DOUBLE_CRLF)
 
     def add_buffered_bytes(self, size: int) -> None:
-        """Account for a request's memory. Pass a negative size once the request is answered."""
+        """Add ``size`` to the count of bytes that requests hold in memory.
+
+        Pass a negative size once a request has been answered.
+        """
         self._buffered_bytes += size
         self._total_buffered.size += size
 
     def close(self) -> None:
-        """Release all requests."""
+        """Discard this connection's buffered requests, and subtract their size from the server's memory count."""
         self.add_buffered_bytes(-self._buffered_bytes)
         self.requests.clear()
         del self._parser  # it refers to this object: both would stay in memory until the garbage collector runs
@@ -279,7 +285,7 @@ class RequestReader:
         self._values.append(value.rstrip(_WHITESPACE))  # llhttp strips only leading whitespace
 
     def on_headers_complete(self) -> None:
-        """Check the head, then expect the body."""
+        """Validate the request line and headers, and prepare to receive the body."""
         limits, values = self._limits, self._values
         if len(values) > limits.max_headers or (
             self._received_bytes > self._unchecked_chunk_bytes and self._is_head_too_large()
@@ -351,7 +357,7 @@ class RequestReader:
             self._reject(Rejection.TOO_BUSY)
 
     def _check_framing(self, names: HeaderNames) -> None:
-        """Reject a request whose length or host another parser could interpret differently (RFC 9112)."""
+        """Reject a request with an ambiguous length or host, which a proxy might read differently (RFC 9112)."""
         version = self._parser.get_http_version()
         self._is_http_1_0 = version == "1.0"
         coding = names.transfer_encoding

@@ -70,7 +70,10 @@ class SharedServerState:
             self.all_closed.set()
 
     def close_idle_connections(self) -> bool:
-        """Close the idle connections that would time out first; return False if there is none."""
+        """Close a few idle connections to free file descriptors; return whether any were closed.
+
+        About one in 64 connections is closed, starting with those that are closest to their idle timeout.
+        """
         number = 1 + len(self.connections) // _EVICT_ONE_IN_N_CONNECTIONS
         first = nsmallest(number, self.connections, key=lambda connection: connection.idle_until)
         idle = [connection for connection in first if connection.idle_until < inf]
@@ -119,7 +122,7 @@ class Connection(asyncio.Protocol, Responder):
 
     @property
     def idle_until(self) -> float:
-        """When an idle connection times out; infinite if it is busy or closing."""
+        """The event loop time at which this connection's idle timeout expires; infinity if it is busy or closing."""
         is_busy = self._deadline is None or self._request is not None or self._reader.is_in_request
         return inf if is_busy or self._is_rejected or self._transport.is_closing() else cast(float, self._deadline)
 
@@ -198,7 +201,7 @@ class Connection(asyncio.Protocol, Responder):
             self._deadline = now + self._limits.idle_timeout_seconds
 
     def close_gracefully(self) -> None:
-        """Close after the current request, or after one whose body is being received."""
+        """Close the connection, but first answer any request whose headers have already arrived."""
         self._closes_next = True
         if self._request is None and self._reader.is_in_head:
             self._transport.close()
@@ -213,7 +216,7 @@ class Connection(asyncio.Protocol, Responder):
         self._deadline = self._loop.time() + self._limits.idle_timeout_seconds
 
     def resume_writing(self) -> None:
-        """Serve the next request."""
+        """Continue serving requests, now that the client has read enough of its responses."""
         self._is_write_blocked = False
         self._serve_next()
 
@@ -242,7 +245,10 @@ class Connection(asyncio.Protocol, Responder):
         self._deadline = self._compute_read_deadline()
 
     def _compute_read_deadline(self) -> float | None:
-        """Return the deadline of the head or body that has just begun; None if there is none."""
+        """Return the time by which the client must finish sending the current request's headers or body.
+
+        Returns None if no request is being received.
+        """
         if self._rejection is not None or not self._reader.is_in_request:
             return None
         return self._loop.time() + (

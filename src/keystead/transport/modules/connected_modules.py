@@ -32,7 +32,7 @@ class ConnectedModules(ModuleClientListener):
 
     @property
     def domain(self) -> DomainId:
-        """The modules' domain."""
+        """The ID of the cryptographic domain that the security modules must belong to."""
         return self._view.domain
 
     @property
@@ -56,11 +56,18 @@ class ConnectedModules(ModuleClientListener):
             tasks.create_task(self._session_keeper.run(self._modules))
 
     def set_addresses(self, addresses: Sequence[str], remote: Sequence[str] = ()) -> None:
-        """Replace the module addresses; ``remote`` are on other hosts. Requests in flight still complete."""
+        """Replace the addresses of the security modules. Requests in flight still complete.
+
+        ``addresses`` lists the modules on this host, and ``remote`` those on other hosts.
+        """
         self._modules.set_addresses((*addresses, *remote))
 
     def on_session_rejected(self, session: Session) -> None:
-        """Negotiate a new session, unless the rejected one is recent and another module still accepts it."""
+        """Handle a security module's rejection of the session by negotiating a new session.
+
+        A recently negotiated session is kept if other modules accept it, because the rejecting module may just be
+        lagging behind.
+        """
         self._session_keeper.discard(session, in_use=self.live_count > 0)
 
     def _renew_connections(self) -> None:

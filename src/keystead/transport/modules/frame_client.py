@@ -39,7 +39,7 @@ class FrameClient(ConnectedModules):
 
     @property
     def modules(self) -> Sequence[ModuleClient]:
-        """The current modules."""
+        """A client for each configured security module, whether or not it is connected."""
         return self._modules.current
 
     async def exchange(self, content: bytes) -> bytes:
@@ -57,7 +57,10 @@ class FrameClient(ConnectedModules):
         raise failure
 
     async def exchange_with(self, module: ModuleClient, content: bytes) -> bytes:
-        """Send a frame to a specific module as soon as it is idle; returns and raises like ``exchange``."""
+        """Wait until this security module is idle, send it one encrypted message, and return the response's content.
+
+        Raises the module's Refusal, PeerUnavailable, or TimeoutError if the module does not become idle in time.
+        """
         if module.connection is None or not module.connection.is_attached:
             raise PeerUnavailable("the module is not connected")
         async with asyncio.timeout(FRAME_TIMEOUT_SECONDS):
@@ -69,14 +72,14 @@ class FrameClient(ConnectedModules):
         self._became_idle.set()
 
     def on_response(self, connection: ModuleConnection, content: bytearray) -> None:
-        """Pass the response to the caller of ``exchange``."""
+        """Pass the module's response to the caller that is waiting for it."""
         (response,) = connection.in_flight.popleft().batch
         self._became_idle.set()
         if not response.done():
             response.set_result(bytes(content))
 
     def on_connection_lost(self, connection: ModuleConnection) -> None:
-        """Fail the exchanges on a closed connection."""
+        """Fail the requests that were still waiting for a response on the closed connection."""
         while connection.in_flight:
             (response,) = connection.in_flight.popleft().batch
             if not response.done():

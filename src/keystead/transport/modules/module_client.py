@@ -137,12 +137,12 @@ class ModuleClient:
             raise PeerUnavailable(f"the module at {self.address} does not answer") from None
 
     def on_response(self, connection: ModuleConnection, content: bytearray) -> None:
-        """Pass a response frame to the owner."""
+        """Pass the security module's response to the ``ModuleClientListener``, if there is one."""
         if self._owner is not None:
             self._owner.on_response(connection, content)
 
     def on_closed(self, connection: ModuleConnection) -> None:
-        """Let the owner retry the frames in flight, and reconnect."""
+        """Schedule a reconnect, and notify the ``ModuleClientListener`` so that it can retry unanswered requests."""
         if connection is self._current:
             self._current = None
             self._connected.clear()
@@ -178,7 +178,7 @@ class ModuleClient:
         if self._owner is None:
             return
         if greeting.domain != self._owner.domain:
-            raise WrongDomain("the module is blank, or serves another domain")
+            raise WrongDomain("the security module has not joined a domain yet, or belongs to another domain")
         session = self._owner.current_session
         if session is None:
             return

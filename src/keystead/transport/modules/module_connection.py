@@ -23,9 +23,10 @@ class ModuleConnectionListener(Protocol):
     """Receives the events of a connection, on the event loop."""
 
     def on_response(self, connection: "ModuleConnection", content: bytearray) -> None:
-        """Handle the response to the oldest frame in flight, and remove that frame. The content is wiped afterwards.
+        """Handle the module's response to the oldest unanswered batch of requests.
 
-        Raising a Refusal closes the connection.
+        The method must remove that batch from ``connection.in_flight``. ``content``, the decrypted response, is wiped
+        after the call. To close the connection, raise an exception of type ``Refusal``.
         """
 
     def on_closed(self, connection: "ModuleConnection") -> None:
@@ -58,7 +59,7 @@ class ModuleConnection(ChannelHandler):
 
     @property
     def is_live(self) -> bool:
-        """Whether the connection is open and the module has greeted, so that administrative requests can be sent."""
+        """Whether the connection is open and the module's greeting has arrived, so that admin requests can be sent."""
         return self._channel is not None and self._protocol.state not in {
             operator_connection.OperatorConnectionState.CONNECTING,
             operator_connection.OperatorConnectionState.CLOSED,
@@ -76,7 +77,7 @@ class ModuleConnection(ChannelHandler):
 
     @property
     def is_idle(self) -> bool:
-        """Whether a frame may be sent, and none is in flight."""
+        """Whether the connection is ready for a batch of requests and has no unanswered batches."""
         return not self.in_flight and self.accepts_frames
 
     async def call(self, request: Request) -> Response:
@@ -84,11 +85,17 @@ class ModuleConnection(ChannelHandler):
         return await self._send_call(lambda: self._protocol.encode_call(request))
 
     async def attach(self, session: Session, client_nonce: bytes) -> None:
-        """Use the session on this connection; raises the module's Refusal, or PeerUnavailable."""
+        """Bind this connection to a previously negotiated session, whose key then encrypts the requests.
+
+        Raises a Refusal if the module rejects the session, and PeerUnavailable if the connection closes.
+        """
         await self._send_call(lambda: self._protocol.attach(session, client_nonce))
 
     def send_frame(self, batch: list[Any], content: Buffer, now: float) -> None:
-        """Send ``content``, the encoded ``batch``, as a frame. Call this only while ``accepts_frames`` is true."""
+        """Encrypt and send a batch of requests. Call this only while ``accepts_frames`` is true.
+
+        ``content`` is the encoded form of ``batch``. The batch stays in ``in_flight`` until the module responds.
+        """
         self.in_flight.append(Frame(batch, now))
         try:
             frame = self._protocol.seal(content)
@@ -104,7 +111,7 @@ class ModuleConnection(ChannelHandler):
         self._close_if_drained()
 
     def close(self, reason: Refusal | PeerUnavailable | None = None) -> None:
-        """Close now. The owner can retry the frames in flight."""
+        """Close the connection immediately, and notify its listener, which can retry the unanswered requests."""
         channel, self._channel = self._channel, None
         if self._protocol.state is operator_connection.OperatorConnectionState.CLOSED:
             return

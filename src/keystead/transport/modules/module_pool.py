@@ -3,8 +3,9 @@
 An item is one KMS request with its key records, and a frame is one encrypted message with a batch of items. Any module
 can execute any item. Items wait in one queue. If no frame is in flight, one is sent on the next event loop iteration;
 otherwise it is sent when the previous frame returns. Frames therefore grow with the load, and a lone item does not
-wait. Once PIPELINE_THRESHOLD_ITEMS are waiting, they are sent as a second frame in flight, so that both processes work
-in parallel instead of taking turns. All frames go to one module, which keeps its caches warm, until it cannot keep up.
+wait. Once MIN_QUEUED_REQUESTS_FOR_SECOND_BATCH are waiting, they are sent as a second frame in flight, so that both
+processes work in parallel instead of taking turns. All frames go to one module, which keeps its caches warm, until it
+cannot keep up.
 
 Modules are ranked in three tiers: those on this host, those on other hosts, and those that were recently slow or
 unresponsive. A tier gets work only when the tier before it is unavailable or busy.
@@ -71,7 +72,10 @@ def encode_frame(batch: Sequence[PendingWorkItem], max_bytes: int) -> tuple[byte
 
 
 def decode_batch_outcomes(batch: Sequence[PendingWorkItem], content: Buffer) -> ResponseFrame:
-    """Decode the outcomes in a response frame; raises FormatError unless each matches its item."""
+    """Decode a security module's results for a batch of requests.
+
+    Raises FormatError unless there is one result per request, in order, with the hash of that request.
+    """
     decoded = decode_response_frame(content)
     if len(decoded.outcomes) != len(batch):
         raise FormatError(f"the module returned {len(decoded.outcomes)} outcomes for {len(batch)} items")
@@ -168,7 +172,7 @@ class ModulePool(ConnectedModules):
         """The current session; raises PeerUnavailable if there is none."""
         session = self._session_keeper.session
         if session is None:
-            raise PeerUnavailable("no module has granted a session yet")
+            raise PeerUnavailable("this service has no session with a security module yet")
         return session
 
     def collect_samples(self, region: str) -> Iterator[metrics.Sample]:
@@ -227,7 +231,7 @@ class ModulePool(ConnectedModules):
             self._waiting.clear()
 
     def set_addresses(self, addresses: Sequence[str], remote: Sequence[str] = ()) -> None:
-        """Replace the addresses. Frames in flight to removed modules still complete."""
+        """Replace the addresses of the security modules. Requests in flight to removed modules still complete."""
         super().set_addresses(addresses, remote)
         self._local_count = len(dict.fromkeys(addresses))
         self._penalties = {
@@ -242,14 +246,15 @@ class ModulePool(ConnectedModules):
             await self._became_ready.wait()
 
     def submit(self, item: WorkItem, voucher: bytes, digest: bytes = b"") -> PendingReply[WorkItemResult]:
-        """Queue a KMS request for a security module, and return its outcome, which must be awaited.
+        """Queue a KMS request for a security module, and return its result, which must be awaited.
 
-        ``voucher`` is the authentication service's encrypted session key, with which the module verifies that this
-        service authenticated the request. ``digest`` is the SHA-256 of the item's body, if the caller has already
+        The argument ``voucher`` is the authentication service's encrypted session key. The module needs it to verify
+        that the request was authenticated. ``digest`` is the SHA-256 of the request body, if the caller has already
         computed it.
 
-        Awaiting raises PeerUnavailable if no module responds within WORK_ITEM_TIMEOUT_SECONDS, and
-        LimitExceededException if the item is too large, which can happen only if its keys have many grants.
+        Awaiting raises PeerUnavailable if no module responds within WORK_ITEM_TIMEOUT_SECONDS. It raises
+        LimitExceededException if the request and its key records are too large, which can happen only if the keys have
+        many grants.
         """
         outcome: PendingReply[WorkItemResult] = PendingReply()
         if not self._waiting:
@@ -293,7 +298,10 @@ class ModulePool(ConnectedModules):
         raise failure
 
     def on_response(self, connection: ModuleConnection, content: bytearray) -> None:
-        """Deliver the results in a response frame; raises FormatError, which closes the connection, on a mismatch."""
+        """Deliver a security module's results to the requests in its oldest unanswered batch.
+
+        Raises FormatError, which closes the connection, if the results do not belong to those requests.
+        """
         batch, sent_at = connection.in_flight[0].batch, connection.in_flight[0].sent_at
         decoded = decode_batch_outcomes(batch, content)
         connection.in_flight.popleft()
@@ -307,7 +315,7 @@ class ModulePool(ConnectedModules):
             pending.outcome.resolve(outcome)
 
     def on_connection_lost(self, connection: ModuleConnection) -> None:
-        """Put a closed connection's items in flight back at the front of the queue."""
+        """Requeue the requests that a closed connection left unanswered, ahead of all other requests."""
         self._busy.pop(connection, None)
         self._watched.pop(connection, None)
         unanswered = [
@@ -322,7 +330,7 @@ class ModulePool(ConnectedModules):
         self._flush()
 
     def on_connected(self) -> None:
-        """Send waiting items over a new connection."""
+        """Send the queued requests, now that a security module has connected."""
         self._became_ready.set()
         self._flush()
 
@@ -333,7 +341,10 @@ class ModulePool(ConnectedModules):
         self._is_frame_late = self._is_frame_late and bool(self._waiting)
 
     def _choose_connection(self) -> ModuleConnection | None:
-        """Return the connection for the next frame; None if the items should wait for the frame in flight."""
+        """Return the connection for the next batch of requests.
+
+        Returns None if the queued requests should wait until an earlier batch is answered.
+        """
         waiting = len(self._waiting)
         may_use_idle = not self._busy or self._is_frame_late or waiting >= MIN_QUEUED_ITEMS_FOR_SECOND_MODULE
         for tier in self._tiers:
@@ -418,7 +429,10 @@ class ModulePool(ConnectedModules):
             self._flush()
 
     def _take_batch(self) -> list[PendingWorkItem]:
-        """Dequeue the oldest items until they hold MAX_ITEMS_PER_FRAME requests. An item can hold several requests."""
+        """Remove the oldest entries from the queue, as many as fill one batch for a security module.
+
+        A batch is full at MAX_ITEMS_PER_FRAME requests. One queue entry can count as several requests.
+        """
         waiting, taken, size = self._waiting, list[PendingWorkItem](), 0
         while waiting and size < MAX_ITEMS_PER_FRAME:
             taken.append(waiting.popleft())
@@ -455,9 +469,10 @@ class ModulePool(ConnectedModules):
         self._sweeper = loop.call_later(_TIMEOUT_CHECK_INTERVAL_SECONDS, self._enforce_timeouts) if is_needed else None
 
     def _close_unresponsive(self, now: float) -> None:
-        """Close the connections whose oldest frame has timed out.
+        """Close the connections to unresponsive modules, and lower the priority of slow ones.
 
-        A module that is merely slow gets a lower priority, and queued requests no longer wait for its response.
+        A module is slow after SLOW_RESPONSE_THRESHOLD_SECONDS without a response, and queued requests may then go to
+        other modules. It is unresponsive after FRAME_TIMEOUT_SECONDS.
         """
         unresponsive = []
         for connection in self._busy | self._watched:
@@ -491,7 +506,10 @@ def _rotate_list_left(modules: Sequence[ModuleClient], offset: int) -> Sequence[
 
 
 def _find_idle_connection(modules: Sequence[ModuleClient]) -> ModuleConnection | None:
-    """Return the first idle connection. One that only awaits responses to recent empty frames counts as idle."""
+    """Return the first connection that has no KMS requests in flight.
+
+    Unanswered health probes and metadata broadcasts are ignored, unless they are overdue.
+    """
     for module in modules:
         connection = module.connection
         if connection is not None and (
@@ -508,7 +526,10 @@ def _has_only_recent_empty_frames(connection: ModuleConnection) -> bool:
 
 
 def _find_connection_to_pipeline(modules: Sequence[ModuleClient]) -> ModuleConnection | None:
-    """Return the first connection that has exactly one frame in flight, sent recently."""
+    """Return a connection that can take a second batch of requests before its first is answered; None if none can.
+
+    The first batch must have been sent less than MAX_BATCHING_DELAY_SECONDS ago.
+    """
     now = asyncio.get_running_loop().time()
     for module in modules:
         connection = module.connection

@@ -28,11 +28,14 @@ class DomainView(Protocol):
 
     @property
     def domain(self) -> DomainId:
-        """The ID of the only domain that this process is configured to trust."""
+        """The ID of the only cryptographic domain (group of security modules) that this process trusts."""
 
     @property
     def state(self) -> DomainState:
-        """The domain state in the newest verified domain token. Only the modules that it lists are trusted."""
+        """The domain's current members, operators and rules, as last verified by this process.
+
+        Only the security modules among these members are trusted.
+        """
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -72,16 +75,19 @@ class SessionRenewer:
         return session
 
     def discard(self, session: Session, *, in_use: bool) -> None:
-        """Replace a session that a module rejected.
+        """Trigger the negotiation of a new session, because a security module has rejected this one.
 
-        If another module accepts the session (``in_use``), it is kept for SESSION_GRACE_PERIOD_MS, because the
-        rejecting module may just be lagging behind.
+        Nothing happens if the session is younger than SESSION_GRACE_PERIOD_MS and another module accepts it
+        (``in_use``), because the rejecting module may just be lagging behind.
         """
         if session is self._session and not (in_use and self._clock.now() - session.started < SESSION_GRACE_PERIOD_MS):
             self._discarded.set()
 
     async def run(self, clients: Iterable[ModuleClient]) -> None:
-        """Maintain a session until cancelled, negotiating it through any of the clients."""
+        """Keep a valid session with the security modules until cancelled.
+
+        ``clients`` has one client per module. Each new session is negotiated with the first module that grants one.
+        """
         backoff = Backoff(jitter=self._randomness)
         while True:
             try:
@@ -112,7 +118,7 @@ class SessionRenewer:
     async def _negotiate_with(self, client: ModuleClient) -> Session:
         connection = client.connection
         if connection is None:
-            raise PeerUnavailable("the module is gone")
+            raise PeerUnavailable("the connection to the security module has closed")
         offered = create_hello(
             self._identity.key,
             self._identity.operator,

@@ -28,7 +28,7 @@ class CacheVersionTable:
         return self._stamps[hash(key_or_alias) % _VERSION_STAMP_COUNT]
 
     def invalidate(self, key_or_alias: Hashable) -> None:
-        """Replace the stamp of a key or alias that has changed."""
+        """Give a key or alias a new version, which invalidates the copies that this host's front ends have cached."""
         self._stamps[hash(key_or_alias) % _VERSION_STAMP_COUNT] = int.from_bytes(
             self._randomness.token(_VERSION_STAMP_BYTES), "big"
         )
