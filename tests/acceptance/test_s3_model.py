@@ -93,7 +93,7 @@ def test_a_null_delete_marker_of_an_earlier_release_refuses_writes_until_it_is_d
     store.delete_object(**name)
     set_versioning(history, "Enabled")
     hidden = store.put_object(**name, Body=b"acknowledged by the earlier release")["VersionId"]
-    with pytest.raises(s3.exceptions.ClientError, match="Delete its delete marker"):
+    with pytest.raises(s3.exceptions.ClientError, match="Remove the object's delete marker"):
         s3.put_object(**name, Body=b"new")
     with pytest.raises(s3.exceptions.ClientError, match="hides versions"):
         s3.delete_object(**name, VersionId="null")

@@ -164,7 +164,7 @@ def test_no_domain_key_is_dropped_after_a_loss_but_hosts_can_be_removed(run):
         await cluster.lose_a_change()
         drop = change_request.DropDomainKey(OLD, (), ())
         for change in (drop, change_request.AddDomainKey()):  # the drop itself must notice the loss
-            with pytest.raises(InstallationDenied, match="has lost changes"):
+            with pytest.raises(InstallationDenied, match="changes are missing from the database"):
                 await cluster.a.keeper.check_domain_change(change)
         await cluster.a.keeper.check_domain_change(change_request.RemoveHost((), (bytes(16),)))
 

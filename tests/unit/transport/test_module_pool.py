@@ -497,7 +497,7 @@ def test_a_fleet_that_reached_no_module_yet_says_so() -> None:
 
     async def story() -> None:
         pool = PoolWorld(1).pool
-        with pytest.raises(PeerUnavailable, match="no module has granted"):
+        with pytest.raises(PeerUnavailable, match="no session with a security module"):
             pool.session  # noqa: B018 - it raises
         with pytest.raises(PeerUnavailable, match="no module is connected"):
             await pool.control(Identify())

@@ -33,7 +33,7 @@ class LowDiskSpaceNotice(msgspec.Struct, frozen=True):
 class DiskSpaceMonitor:
     """Polls the modules for their free disk space. Used on the event loop.
 
-    Unreachable modules are skipped, because ``Installer`` already reports them.
+    Unreachable modules are skipped, because ``DomainTokenInstaller`` already reports them.
     """
 
     def __init__(

@@ -148,7 +148,7 @@ def test_parts_are_stored_once(archive: Archive) -> None:
     """Storing the same part again, as after an interruption, changes nothing. Another one is refused."""
     archive.store(ONE, 1, b"one")
     archive.store(ONE, 1, b"one")
-    with pytest.raises(TrailBroken, match="a different audit file 1"):
+    with pytest.raises(TrailBroken, match=r"audit file 1 .* different content"):
         archive.store(ONE, 1, b"other")
     assert (archive.read(ONE, 1), archive.read(ONE, 1, 2)) == (b"one", b"on")
     assert [archive.has_audit_file(ONE, part) for part in (1, 2)] == [True, False]

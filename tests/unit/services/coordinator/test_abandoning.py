@@ -139,11 +139,11 @@ def test_a_token_that_may_be_installed_cannot_be_abandoned() -> None:
         for process in world.modules.values():
             process.kill()
         await world.start_coordinator()
-        with pytest.raises(InstallationDenied, match="may have installed"):
+        with pytest.raises(InstallationDenied, match="may already have installed"):
             await ask(world, abandoning(world, request, world.hosts[1].module.identity.id))
         await world.start_module(0)
         await world.until(lambda: "save installation" in world.steps)
-        with pytest.raises(InstallationDenied, match="may have installed"):
+        with pytest.raises(InstallationDenied, match="may already have installed"):
             await ask(world, abandoning(world, request))
         await world.start_module(1)
         await world.until(lambda: world.versions == [1, 1])
@@ -239,7 +239,7 @@ def test_only_the_token_in_flight_can_be_abandoned() -> None:
         with pytest.raises(InstallationDenied, match="no token"):
             await ask(world, abandoning(world, other))
         await half_promised(world)
-        with pytest.raises(InstallationDenied, match="another token"):
+        with pytest.raises(InstallationDenied, match="a different domain change"):
             await ask(world, abandoning(world, other))
         with pytest.raises(StateMismatch):
             await ask(world, world.domain.approved(AddDomainKey()))

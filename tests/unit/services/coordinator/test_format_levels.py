@@ -221,7 +221,7 @@ def test_links_wait_for_the_level() -> None:
     async def scenario(upgrade: Upgrading) -> None:
         domain = upgrade.world.domain
         link = Operator.from_public_key("host-b", domain.keys["carrier"].public, frozenset({Permission.LINK}))
-        with pytest.raises(NeedsHigherLevel, match="'link' or 'identify' permission"):
+        with pytest.raises(NeedsHigherLevel, match="Finish the upgrade first"):
             await upgrade.levels.require_format_level_for_request(
                 AbandonInstallationRequest(domain.approved(AddOperator(link)))
             )

@@ -155,7 +155,7 @@ def test_a_domain_key_in_use_cannot_be_retired() -> None:
         await rotation.order(RotationAction.BEGIN)
         await rotation.install(AddDomainKey())
         await rotation.at("resealed")
-        with pytest.raises(DropDenied, match="sessions may depend on the domain key for 1 s more"):
+        with pytest.raises(DropDenied, match="sessions may still use it: try again in 1 s"):
             await rotation.install(RetireDomainKey(old))
         await rotation.retire(old)
 
@@ -282,7 +282,7 @@ def test_each_order_is_executed_once_and_for_its_rotation() -> None:
             await rotation.handler.execute_rotation_command(pause)
         aborted = await rotation.order(RotationAction.ABORT)
         assert (aborted.stage, aborted.obstacles) == ("aborted", ())
-        with pytest.raises(RotationDenied, match="is not the next one"):
+        with pytest.raises(RotationDenied, match="because the next number is"):
             await rotation.handler.execute_rotation_command(begin)
         with pytest.raises(RotationDenied, match="no domain key rotation is in progress"):
             await rotation.order(RotationAction.PAUSE)
