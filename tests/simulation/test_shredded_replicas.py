@@ -131,7 +131,7 @@ def test_material_sent_after_the_drop_delays_shredding(replica: Replica) -> None
     assert regions.settle()
     assert replica.status() == ("SHRED_PENDING", None, 1)
     assert replica.can_be_opened()
-    with pytest.raises(NotShredded, match="not been dropped yet"):
+    with pytest.raises(NotShredded, match="has not been destroyed"):
         replica.receipt()
     replica.rotate()
     assert replica.status() == ("SHRED_COMPLETE", None, 0)

@@ -60,9 +60,10 @@ def build_store_not_found_error(store: str) -> ServiceError:
 def create_key_store(
     stores: StoresById, trust_anchors: TrustAnchors, new: KeyStore, request: shapes.CreateCustomKeyStoreRequest
 ) -> KeyStore:
-    """Validate CreateCustomKeyStore, and return ``new`` with the requested settings; raises ServiceError.
+    """Validate a CreateCustomKeyStore request, and return the key store to create; raises ServiceError.
 
-    ``new`` needs to have only its id and account set.
+    The result is a copy of ``new`` with the requested name, type and settings. The caller sets the ID and the account
+    in ``new``.
     """
     kind = request.custom_key_store_type or CLOUDHSM_STORE_TYPE
     settings = _extract_settings(request, kind)

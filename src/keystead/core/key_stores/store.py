@@ -231,9 +231,9 @@ def bind_backing_key(store: KeyStore, key: str, resource: str, now: int) -> KeyS
 
 
 def get_bound_key_state(binding: KeyBinding, metadata: KeyMetadata) -> BoundKeyState | None:
-    """Return whether the KMS key that uses a key in a key store still exists, or was deleted or shredded.
+    """Return the state of a KMS key in a custom key store: "ended" if it was deleted or shredded, else "living".
 
-    Returns None if ``metadata`` does not belong to the KMS key and backing key that ``binding`` names.
+    Returns None if ``metadata`` does not describe the KMS key and the backing key that ``binding`` names.
     """
     store_key = metadata.store
     if store_key is None or (metadata.arn, store_key.store, store_key.key) != (
@@ -273,7 +273,7 @@ def unbind_backing_keys(store: KeyStore, *keys: str) -> KeyStore:
 
 
 def iter_backing_keys_in_use(store: KeyStore) -> Iterator[KeyBinding]:
-    """Yield each backing key with the ARN of its KMS key, unless that key is known to be deleted or shredded."""
+    """Yield each backing key with the ARN of its KMS key, skipping KMS keys known to be deleted or shredded."""
     for key, bound_key in store.keys.items():
         if not bound_key.ended:
             yield KeyBinding(bound_key.resource, store.id, key)

@@ -83,7 +83,10 @@ def build_expiration_members(expires: int) -> dict[str, Any]:
 
 
 def _build_key_expiration_members(metadata: KeyMetadata, now: int) -> dict[str, Any]:
-    """Return the expiration fields of a response, for the version that expires first; none without material."""
+    """Return the ExpirationModel and ValidTo response fields for the imported key material that expires first.
+
+    The result is empty if the key's material is not imported, or if any of it is missing or expired.
+    """
     return (
         build_expiration_members(get_earliest_expiry(metadata))
         if metadata.origin == EXTERNAL_ORIGIN and has_all_material(metadata, now)

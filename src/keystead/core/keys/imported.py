@@ -29,7 +29,10 @@ def remove_expired_material(metadata: KeyMetadata, now: int, newest: DomainKeyId
 
 
 def insert_version(metadata: KeyMetadata, version: KeyVersion) -> dict[str, Any]:
-    """Return the metadata changes that insert or replace a version, or the pending version."""
+    """Return the metadata changes that add ``version`` to a key, replacing any key version with the same number.
+
+    Number 0 stands for the pending version, whose material becomes current at the next rotation.
+    """
     if not version.number:
         return {"pending": version}
     before, after = metadata.versions[: version.number - 1], metadata.versions[version.number :]
@@ -37,11 +40,12 @@ def insert_version(metadata: KeyMetadata, version: KeyVersion) -> dict[str, Any]
 
 
 def remove_material(metadata: KeyMetadata, numbers: tuple[int, ...], newest: DomainKeyId) -> dict[str, Any]:
-    """Return the metadata changes that remove the key material of these versions.
+    """Return the metadata changes that remove the key material of the key versions with these numbers.
 
-    The versions stay listed, so that their material can be imported again. ``newest`` is the newest domain key. It is
-    stored with each version, because old copies of the removed material can be encrypted only under this domain key or
-    earlier ones.
+    The versions stay listed, so that their material can be imported again.
+
+    Each of these versions also records ``newest``, the domain key that currently encrypts new records. Old copies of
+    the removed material, such as those in backups, can be encrypted only under that domain key or an earlier one.
     """
     emptied = {
         version.number: replace(version, expires=0, removed_from=newest)

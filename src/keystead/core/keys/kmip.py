@@ -46,7 +46,7 @@ def get_owner_name(user: str) -> str:
 
 
 def is_kmip_object_of_caller(metadata: KeyMetadata, claims: SharedClaims) -> bool:
-    """Whether the key protects a KMIP object that belongs to the caller and has not been destroyed."""
+    """Whether the KMS key protects one of the caller's KMIP objects. A destroyed object does not count."""
     return (
         metadata.kmip is not None
         and (metadata.account, metadata.kmip.owner) == (claims.account, get_owner_name(claims.principal))
@@ -55,7 +55,10 @@ def is_kmip_object_of_caller(metadata: KeyMetadata, claims: SharedClaims) -> boo
 
 
 def compute_name_digest(name: str) -> bytes:
-    """Return the SHA-256 of a KMIP object's name, which the key metadata and the index store instead of the name."""
+    """Return the SHA-256 of a KMIP object's name.
+
+    This digest is stored in place of the name, both in the key's metadata and in the database index.
+    """
     return sha256(name.encode())
 
 

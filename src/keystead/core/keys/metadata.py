@@ -174,7 +174,7 @@ class Suspension(msgspec.Struct, frozen=True, array_like=True, gc=False):
     lock: Annotated[bytes, msgspec.Meta(min_length=1, max_length=512)]
     """The key that encrypts the material in the key tokens, itself encrypted to the owner's public key.
 
-    After HandOverKey, ``HANDOVER_STARTED_MARKER`` or ``HANDOVER_CONFIRMED_MARKER``.
+    After HandOverKey, ``MATERIAL_SENT_TO_OWNER_MARKER`` or ``MATERIAL_ONLY_WITH_OWNER_MARKER``.
     """
     domain_key: Bytes16
     """The newest domain key at the time of suspension. Old, usable copies of the material can be encrypted only under
@@ -312,7 +312,7 @@ class KeyMetadata(msgspec.Struct, frozen=True, array_like=True, kw_only=True, gc
 
     @property
     def all_versions(self) -> tuple[KeyVersion, ...]:
-        """Every version, including the pending one."""
+        """Every version of the key's material, including a pending version that does not encrypt yet."""
         return self.versions if self.pending is None else (*self.versions, self.pending)
 
     def is_newly_shredded(self, before: "KeyMetadata") -> bool:
@@ -320,7 +320,7 @@ class KeyMetadata(msgspec.Struct, frozen=True, array_like=True, kw_only=True, gc
         return self.shredded > 0 and before.shredded == 0
 
     def get_version(self, number: int) -> KeyVersion | None:
-        """Return the version of that number (0: the pending one), or None."""
+        """Return the key version with this number, or None. Number 0 stands for the pending version."""
         if number == PENDING_VERSION_NUMBER:
             return self.pending
         return self.versions[number - 1] if 1 <= number <= len(self.versions) else None
@@ -481,11 +481,11 @@ def get_destruction_date(metadata: KeyMetadata) -> int:
 
 
 def adjust_shredding_rule(metadata: KeyMetadata, related: MultiRegionState, now: int) -> ShreddingRule | None:
-    """Return the key's rule for automatic destruction (shredding), updated for a change of its replicas.
+    """Return the key's rule for automatic destruction (shredding), updated after its replicas have changed.
 
-    ``related`` is the key's new multi-Region state. The rule does not apply while the key has replicas, and its date
-    may pass in that time. To avoid destroying the key without warning, the rule's waiting period restarts when the last
-    replica is deleted.
+    ``related`` is the key's new multi-Region state. The rule does not apply while the key has replicas, so it may
+    already be overdue when the last replica is deleted. To avoid destroying the key without warning, the rule's waiting
+    period restarts at that moment.
     """
     applies_again = metadata.replicas and not replace(metadata, multi_region=related).replicas
     return replace(metadata.rule, since=now) if metadata.rule and applies_again else metadata.rule

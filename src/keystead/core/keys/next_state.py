@@ -40,8 +40,9 @@ id or in ``KeyMetadata.kmip``.
 def may_have_pending_replication(metadata: KeyMetadata) -> bool:
     """Whether a multi-Region key may still have replication work to do.
 
-    That is an update that other regions have not acknowledged, or a rotation or deletion that is waiting for them.
-    False positives are harmless. False negatives must not occur, because maintenance scans only the keys flagged here.
+    The work can be an update that other regions have not acknowledged, or a rotation or deletion that depends on other
+    regions. A false positive is harmless. A false negative must not occur, because background replication scans only
+    the keys for which this function returned True.
     """
     if metadata.multi_region is None:
         return False
@@ -77,7 +78,7 @@ def build_next_state(
 
 
 def build_token_digest_fields(metadata: KeyMetadata, tokens: tuple[KeyTokenChange, ...]) -> dict[str, Any]:
-    """Return the metadata changes that record the digests of these key tokens."""
+    """Return the metadata changes that record the SHA-256 of each version's newly encrypted material (``tokens``)."""
     digests = {token.version: sha256(token.token) for token in tokens}
 
     def update_digest(version: KeyVersion) -> KeyVersion:
@@ -99,10 +100,13 @@ def write_metadata(
     removed: tuple[int, ...] = (),
     revives: bool = False,
 ) -> KeyChange:
-    """Encrypt the metadata, and return the change that stores it with these tokens and attachments.
+    """Encrypt a key's metadata, and return the change that writes it to the database.
 
-    ``replaced`` is the key's current record, or None for a new key. Raises the errors of ``Vault.require_format_level``
-    if the metadata needs a higher format level than that record.
+    The change also stores ``tokens`` (encrypted key material) and ``attachments`` (such as the policy or tags).
+    ``replaced`` is the key's current record, or None for a new key.
+
+    If the new metadata needs a newer data format than the current record does, the deployment must already allow that
+    format. Otherwise this raises the errors of ``Vault.require_data_format_enabled``.
     """
     metadata = convert_to_oldest_format(metadata)
     level = get_required_format_level(metadata)

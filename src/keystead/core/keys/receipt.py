@@ -99,9 +99,9 @@ def build_receipt_body(key: VerifiedKeyRecord, state: DomainState, token: bytes)
     """Return the encoded, unsigned body of a receipt that certifies the destruction of this key.
 
     Raises:
-        NotShredded: the key is not marked for shredding, a multi-Region primary key may still send its material, or
-            a domain key that encrypted the material is not dropped.
-        RecordError: the record lacks a key token.
+        NotShredded: the key is not destroyed yet. It is not marked for destruction (shredding), or its primary key in
+            another region may still replicate the material here, or a domain key that can decrypt the material exists.
+        RecordError: the record lacks the encrypted material of a key version.
     """
     metadata = key.metadata
     progress = compute_shredding_progress(metadata, key.get_token_domain_keys(), state)
@@ -147,10 +147,14 @@ def encode_receipt(body: bytes, signatures: Iterable[ReceiptSignature]) -> bytes
 
 
 def verify_receipt(encoded: bytes, states: Mapping[bytes, DomainState]) -> ShreddingReceiptBody:
-    """Verify a receipt against the domain's history, and return its body.
+    """Verify a receipt for the destruction of a key against the domain's history, and return the receipt's body.
 
-    ``states`` maps token digests to the verified states of the domain, from the genesis on.
-    Raises FormatError, SignatureError, or ReceiptRefused if the history contradicts the receipt.
+    ``states`` holds every verified state of the domain since its creation, by the SHA-256 of the domain token.
+
+    Raises:
+        FormatError: the receipt is malformed.
+        SignatureError: a signature is missing or invalid.
+        ReceiptRefused: the history contradicts the receipt.
     """
     receipt = RECEIPT_CODEC.decode(encoded)
     body = RECEIPT_BODY_CODEC.decode(receipt.body)
@@ -166,7 +170,7 @@ def _require_dropped_domain_keys(progress: ShreddingProgress, version: int) -> t
     domain_keys = progress.domain_keys_to_drop[version]
     dropped = tuple(domain_key for domain_key in domain_keys if isinstance(domain_key, DroppedKey))
     if dropped != domain_keys:
-        raise NotShredded("a domain key that may have sealed the key material has not been dropped yet")
+        raise NotShredded("the key material may still be recoverable, because an old domain key has not been destroyed")
     return dropped
 
 
@@ -181,14 +185,14 @@ def _check_against_domain_history(body: ShreddingReceiptBody, state: DomainState
         holder for holder in state.holders if any(holder in state.list_sealing_keys_for_domain_key(key) for key in keys)
     ):
         raise ReceiptRefused(
-            "the security modules that the receipt lists as having had the domain keys differ from the domain's history"
+            "the receipt's list of security modules with access to the domain keys does not match the domain's history"
         )
 
 
 def _check_domain_key_range(version: DestroyedMaterial, state: DomainState) -> None:
     """Raise ReceiptRefused unless the receipt's list of destroyed domain keys for a key version is correct.
 
-    The list must match the domain's history from its first entry to its last, without gaps.
+    The list must be a consecutive run of the domain keys in the domain's history, without gaps.
     """
     first, last = version.domain_keys[0], version.domain_keys[-1]
     try:
@@ -196,7 +200,7 @@ def _check_domain_key_range(version: DestroyedMaterial, state: DomainState) -> N
     except RecordError as error:
         raise ReceiptRefused(str(error)) from None
     if version.domain_keys != known:
-        raise ReceiptRefused("the domain keys in the receipt do not match those that the domain dropped")
+        raise ReceiptRefused("the receipt's list of destroyed domain keys does not match the domain's history")
 
 
 def _check_signatures(receipt: Receipt, state: DomainState) -> None:

@@ -34,7 +34,10 @@ ATTACHMENT_KINDS: Final = (
     KMIP_VALUE_ATTACHMENT,
     KMIP_ATTRIBUTES_ATTACHMENT,
 )
-"""Each attachment is authenticated by its SHA-256 in the key's metadata. Only a KMIP value is encrypted."""
+"""The kinds of data that are stored next to a key's metadata (its *attachments*).
+
+Each attachment is authenticated by its SHA-256 in the key's metadata. Only a KMIP value is encrypted.
+"""
 EMPTY_ATTACHMENT: Final = b""
 
 

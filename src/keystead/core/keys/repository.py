@@ -13,9 +13,9 @@ class KeyReader(Protocol):
     """Reads the keys that requests name."""
 
     async def get_record(self, key_id: KeyId, owner: KeyOwner | None = None) -> KeyRecord | None:
-        """Return a consistent snapshot of one key with all tokens and attachments, or None.
+        """Return a consistent snapshot of a key's whole record (metadata, encrypted material, policy and so on).
 
-        With ``owner``, also None if the key belongs to another account or region.
+        Returns None if the key does not exist or, with ``owner``, if it belongs to another account or region.
         """
 
     async def get_durable_record(self, key_id: KeyId, owner: KeyOwner | None = None) -> KeyRecord | None:
@@ -30,7 +30,10 @@ class KeyReader(Protocol):
     async def list_aliases(
         self, account: AccountId, region: Region, after: AliasName, limit: int
     ) -> list[tuple[AliasName, KeyRecord]]:
-        """Return up to ``limit`` sorted alias names above ``after``, each with its key's metadata and aliases."""
+        """Return the next ``limit`` or fewer alias names that sort after ``after``, in order.
+
+        Each name comes with the record of its target key. The record holds only the metadata and the list of aliases.
+        """
 
     async def list_kmip_objects(
         self, account: AccountId, region: Region, owner: str, after: KeyId, limit: int
@@ -48,10 +51,10 @@ class KeyReader(Protocol):
     async def list_keys_with_retirable_grants(
         self, region: Region, principal: str, start: KeyId, limit: int
     ) -> list[KeyRecord]:
-        """Return up to ``limit`` keys of any account, from ``start`` on, with a grant that the principal may retire.
+        """Return up to ``limit`` keys that have a grant that ``principal`` may retire.
 
-        The records hold sealed metadata and grants, and are sorted by key id. ``principal`` must be a result of
-        ``grant_index.normalize_grant_principal``.
+        The keys may belong to any account. They are sorted by key ID, beginning at ``start``. The records hold
+        encrypted metadata and grants. ``principal`` must be a result of ``grant_index.normalize_grant_principal``.
         """
 
     async def count_keys(self) -> int:
@@ -68,7 +71,10 @@ class SealedMetadataReader(Protocol):
         """Like ``list_sealed_metadata``, but only for keys with pending replication; an index makes this fast."""
 
     async def get_record(self, key_id: KeyId) -> KeyRecord | None:
-        """Return a consistent snapshot of one key with all tokens and attachments, or None."""
+        """Return a consistent snapshot of a key's whole record (metadata, encrypted material, policy and so on).
+
+        Returns None if the key does not exist.
+        """
 
 
 class KeyWriter(Protocol):
@@ -78,9 +84,10 @@ class KeyWriter(Protocol):
         """Apply the change atomically and durably.
 
         Raises:
-            ChangesStopped: the database has lost changes. Not raised if ``revokes_access`` is true.
-            ConflictError: a key's stored metadata or an alias is not the one named in ``replaces``.
-            DuplicateError: a new key id or alias exists.
+            ChangesStopped: writes are blocked because the database has lost committed changes. A change with
+                ``revokes_access`` is applied anyway.
+            ConflictError: a key or an alias has been changed since the caller read it.
+            DuplicateError: the ID of a new key, or the name of a new alias, already exists.
             QuotaExceeded: the account has too many keys in the region. Deleted keys do not count.
             FencedError: a domain key in the change is unknown, or writes under it have been blocked.
         """
@@ -92,8 +99,11 @@ class DomainKeyWriteFence(Protocol):
     async def allow_writes(self, domain_key: DomainKeyId, now: int) -> None:
         """Allow the database to store records that are encrypted under this domain key. The setting is durable.
 
-        Does nothing if the domain key is already known, so writes that were blocked once stay blocked.
+        Only the first call for a domain key has an effect, so this cannot undo ``block_writes``.
         """
 
     async def block_writes(self, domain_key: DomainKeyId) -> None:
-        """Durably stop accepting records under this domain key. No write under it succeeds after this returns."""
+        """Make the database reject new records that are encrypted under this domain key.
+
+        The setting is durable, and no such write succeeds after this method returns.
+        """

@@ -66,9 +66,9 @@ def get_latest_due_date(metadata: KeyMetadata, now: int) -> int:
 def sign_expiry_confirmation(
     domain: bytes, key: VerifiedKeyRecord, now: int, member: ModuleId, identity: IdentityKey
 ) -> bytes:
-    """Return this module's signed confirmation that a key's deletion or expiry date has passed.
+    """Return this module's signed confirmation that a key, or its imported material, is due for deletion.
 
-    Raises EndNotDue if no such date has passed.
+    If neither the key's deletion date nor an expiry date of its material has passed, this raises EndNotDue.
     """
     due_date = get_latest_due_date(key.metadata, now)
     digest = sha256(key.sealed)
@@ -79,10 +79,15 @@ def sign_expiry_confirmation(
 def verify_expiry_confirmation(
     state: DomainState, key: VerifiedKeyRecord, statement: bytes, member: ModuleId, now: int
 ) -> int:
-    """Verify another module's signed confirmation that a key's deletion or expiry date has passed.
+    """Verify a second module's signed confirmation that a key, or its imported material, is due for deletion.
 
-    Returns the latest such date that has passed by the clocks of both modules. If this module is the only active member
-    of the domain, no confirmation is needed. Raises EndNotDue, NotAgreed, FormatError or SignatureError.
+    Returns the deletion or expiry date that has passed by the clocks of both modules; the latest, if several have. If
+    this module is the only active member of the domain, no confirmation is needed.
+
+    Raises:
+        EndNotDue: no deletion or expiry date has passed.
+        NotAgreed: the confirmation is missing, is for a different key record, or is not from another active module.
+        FormatError, SignatureError: the confirmation is malformed, or its signature is invalid.
     """
     due_here = get_latest_due_date(key.metadata, now)
     others = state.active_member_ids - {member}
@@ -96,8 +101,8 @@ def verify_expiry_confirmation(
     # example after its deletion was cancelled.
     if due_statement.member not in others or (due_statement.domain, due_statement.head) != expected:
         raise NotAgreed(
-            "the confirmation that the deletion is due is for a different key record, "
-            "or was not signed by another active security module"
+            "cannot delete the key or its material: the second security module's confirmation refers to "
+            "a different key record, or was not signed by another active module"
         )
     author = state.members_by_id[ModuleId(due_statement.member)]
     verify(
@@ -110,9 +115,9 @@ def verify_expiry_confirmation(
 
 
 def build_deletion_or_expiry_change(vault: Vault, key: VerifiedKeyRecord, due_date: int, now: int) -> KeyTransaction:
-    """Return the change that deletes a key, or removes its expired material, whichever is due at ``due_date``.
+    """Return the change that deletes a key if that is due by ``due_date``, or else removes its expired material.
 
-    Two modules must have agreed that this date has passed.
+    Two security modules must have confirmed that ``due_date`` has passed, so that one wrong clock cannot destroy a key.
     """
     if 0 < get_destruction_date(key.metadata) <= due_date:
         return _build_deletion_change(vault, key, now)

@@ -74,13 +74,16 @@ class ShreddingProgress(msgspec.Struct, frozen=True):
 def compute_shredding_progress(
     metadata: KeyMetadata, token_domain_keys: Mapping[int, DomainKeyId], state: DomainState
 ) -> ShreddingProgress:
-    """Return the progress of shredding; ``token_domain_keys`` has the domain key of each version's token.
+    """Return how far the permanent destruction (shredding) of a key has progressed.
 
-    Shredding is complete when three conditions hold. No related multi-Region key can still send the material here.
-    Every domain key that may ever have encrypted a copy of the material is dropped. And every module key (sealing key)
-    that could decrypt one of those domain keys is replaced or destroyed.
+    ``token_domain_keys`` maps each key version to the domain key that encrypts its material. Shredding is complete when
+    all of these hold:
 
-    Raises RecordError for a domain key that this domain never had.
+    - No other region can still replicate the material to this one.
+    - Every domain key that may ever have encrypted a copy of the material has been destroyed.
+    - Every security module has replaced or destroyed the private keys with which it could decrypt those domain keys.
+
+    Raises RecordError if the key's record refers to a domain key that this domain never had.
     """
     related = (
         None if metadata.origin == EXTERNAL_ORIGIN else metadata.multi_region
@@ -104,14 +107,16 @@ def compute_shredding_progress(
 def find_domain_keys_that_sealed_material(
     metadata: KeyMetadata, version: KeyVersion, state: DomainState, *last: DomainKeyId
 ) -> tuple[KnownDomainKey, ...]:
-    """Return every domain key that may have protected a copy of this material, up to the newest of ``last``.
+    """Return every domain key through which a copy of this key version's material might be recovered.
 
-    The range normally starts with the domain key under which the material was first stored. Imported or replicated
-    material needs an earlier start. It arrived encrypted to an import wrapping key or to a module's public key, and an
-    attacker may have recorded that message. The module secrets that decrypt the message also give access to the domain
-    keys of that time, so the range includes every domain key that still existed when the material arrived.
+    The result is a consecutive run of domain keys. It ends with the newest of the domain keys that are passed as
+    ``last``, and normally starts with the domain key under which the material was first stored.
 
-    Raises RecordError if the domain's history has no such range.
+    For imported or replicated material, the run starts with the oldest domain key that existed when the material
+    arrived. Such material arrives in an encrypted message, which an attacker may have recorded. The module secrets that
+    decrypt that message also give access to the domain keys of that time.
+
+    Raises RecordError if the domain's history has no such run.
     """
     first = _get_known_domain_key(state, DomainKeyId(version.domain_key))
     if metadata.origin == EXTERNAL_ORIGIN or metadata.multi_region is not None:
@@ -123,10 +128,13 @@ def find_domain_keys_that_sealed_material(
 
 
 def list_domain_keys_between(state: DomainState, first: DomainKeyId, *last: DomainKeyId) -> tuple[KnownDomainKey, ...]:
-    """Return the domain keys from ``first`` to the newest of ``last``, oldest first.
+    """Return a consecutive run of the domain's keys, oldest first.
 
-    Each of them was the newest domain key for a while, and material is always re-encrypted under the newest one, so a
-    copy may exist under any of them. Raises RecordError if the domain's history has no such range.
+    The run starts with the domain key ``first``. It ends with the newest of the domain keys that are passed as
+    ``last``.
+
+    Key material is always re-encrypted under the newest domain key, so a copy may exist under any key of the run.
+    Raises RecordError if the domain's history has no such run.
     """
     begun, ended = (
         _get_known_domain_key(state, first).added_version,
@@ -139,8 +147,8 @@ def list_domain_keys_between(state: DomainState, first: DomainKeyId, *last: Doma
     )
     if not found:
         raise RecordError(
-            "the key record is inconsistent: its material is encrypted under a domain key "
-            "that had already been replaced when the material was created"
+            "the key record is inconsistent: the domain key that now encrypts its material "
+            "is older than the one that first encrypted it"
         )
     return tuple(found)
 
@@ -158,7 +166,7 @@ def find_module_keys_with_access(
 
 
 def are_domain_keys_destroyed(domain_keys: Iterable[KnownDomainKey], holders: Iterable[SealingKeyRecord]) -> bool:
-    """Whether data that was encrypted under these domain keys can never be decrypted again."""
+    """Whether these domain keys are destroyed, along with all private keys of modules that could decrypt them."""
     dropped = all(isinstance(domain_key, DroppedKey) for domain_key in domain_keys)
     return dropped and all(holder.fate in {SealingKeyStatus.RENEWED, SealingKeyStatus.DESTROYED} for holder in holders)
 
@@ -199,7 +207,10 @@ class SuspensionProgress(msgspec.Struct, frozen=True):
 
 
 def compute_suspension_progress(metadata: KeyMetadata, state: DomainState) -> SuspensionProgress:
-    """Return the progress of a suspension; raises RecordError for a domain key that this domain never had."""
+    """Return whether old copies of a suspended key's material may still be readable, and under which domain keys.
+
+    Raises RecordError if the key's metadata refers to a domain key that this domain never had.
+    """
     if metadata.suspended is None:
         return SuspensionProgress("NONE", (), ())
     last = DomainKeyId(metadata.suspended.domain_key)

@@ -67,7 +67,7 @@ def get_key_usages(spec: KeySpec) -> tuple[str, ...]:
 
 
 def get_algorithms(spec: KeySpec, usage: KeyUsageType) -> tuple[str, ...]:
-    """Return the algorithms of a key of this spec and usage."""
+    """Return the algorithms that a key with this key spec and key usage supports."""
     return ALGORITHMS[spec][usage]
 
 

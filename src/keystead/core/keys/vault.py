@@ -53,9 +53,9 @@ class PlaintextMaterial(msgspec.Struct, frozen=True, gc=False):
 
     secret: Secret
     id: bytes
-    """See ``NewKeyToken.material_id``."""
+    """See ``NewEncryptedKeyMaterial.material_id``."""
     public_key: bytes
-    """See ``NewKeyToken.public_key``."""
+    """See ``NewEncryptedKeyMaterial.public_key``."""
 
 
 class DataKeyPair(msgspec.Struct, frozen=True, gc=False):
@@ -98,13 +98,18 @@ class KeyHandoverService(Protocol):
         """Encrypt the material of every key version, so that it can be given to the key's owner."""
 
     def recompute_sealed_key(self, key: VerifiedKeyRecord) -> bytes:
-        """Return the same encrypted key material that the owner was first given, so that a retry gets it too.
+        """Return the encrypted key material again that HandOverKey has sent to the key's owner.
 
-        This is possible until ``discard_sealed_key`` is called.
+        A retried request therefore gets the same response. This works until ``discard_material_sent_to_owner`` is
+        called.
         """
 
     def discard_sealed_key(self, key: VerifiedKeyRecord) -> tuple[KeyTokenChange, ...]:
-        """Return replacement key tokens from which the owner's copy of the key material cannot be recomputed."""
+        """Discard Keystead's copy of the encrypted key material that HandOverKey has sent to the key's owner.
+
+        Returns the data that the caller must store for each key version in place of the current data. The encrypted
+        material cannot be reproduced from the new data.
+        """
 
     def restore_key_tokens(self, key: VerifiedKeyRecord, sealed_key: bytes) -> tuple[KeyTokenChange, ...]:
         """Return usable key tokens, rebuilt from the encrypted material (``sealed_key``) that the owner sent back.
@@ -139,23 +144,24 @@ class Vault(Protocol):
         The blobs are encrypted under the key's newest version, and bound to the encryption context.
 
         Raises:
-            RecordError: the key token was not supplied, or does not open for this key.
+            RecordError: the record lacks the key material, or that material cannot be decrypted for this key.
         """
 
     def reuse_derived_keys(self) -> AbstractContextManager[None]:
         """Use one derived AES key for all ciphertexts of a key version, until the ``with`` block ends.
 
         This is faster than deriving a key for each ciphertext, but anyone who sees the ciphertexts can tell that they
-        were made together. The reuse stops early if the request generates secrets, such as data keys. If the process
-        were cloned (as in a VM snapshot), both copies would otherwise encrypt different secrets under the same key and
-        nonces.
+        were made together.
+
+        The reuse stops early if the request generates secrets, such as data keys. This guards against cloning of the
+        process, as in a VM snapshot: the two clones would encrypt different secrets with the same AES key and nonces.
         """
 
     def decrypt(self, key: VerifiedKeyRecord, blob: CiphertextBlob, encryption_context: Mapping[str, str]) -> bytearray:
         """Return the plaintext in a buffer that the caller wipes.
 
         Raises:
-            RecordError: the key token was not supplied, or does not open for this key.
+            RecordError: the record lacks the key material, or that material cannot be decrypted for this key.
             SealError: the blob was altered, or has another encryption context.
         """
 
@@ -170,7 +176,10 @@ class Vault(Protocol):
         """
 
     def generate_wrapping_key(self, metadata: KeyMetadata, claims: ImportClaims) -> WrappingKey:
-        """Return a fresh wrapping key, with an import token bound to this key and these claims.
+        """Generate an RSA wrapping key for an import, and return its public key together with an import token.
+
+        The import token is valid only for the KMS key that ``metadata`` describes. It contains ``claims``: the wrapping
+        key spec, the wrapping algorithm and the expiry time.
 
         Raises:
             ServiceError: ThrottlingException if no pregenerated RSA key is available.
@@ -185,11 +194,11 @@ class Vault(Protocol):
         """
 
     def unwrap(self, metadata: KeyMetadata, token: ImportToken, wrapped: bytes) -> PlaintextMaterial:
-        """Unwrap imported material.
+        """Decrypt imported key material with the private wrapping key in the import token.
 
         Raises:
-            SealError: it was not wrapped for this token.
-            FormatError: not valid material for the key spec.
+            SealError: the material was not wrapped with the public key that belongs to the import token.
+            FormatError: the material is not valid for the key spec.
             ServiceError: ThrottlingException if the rate limit for validating RSA keys is exceeded.
         """
 
@@ -197,18 +206,18 @@ class Vault(Protocol):
         """Encrypt imported or replicated key material under a domain key, and return the resulting key token."""
 
     def promote_pending_material(self, key: VerifiedKeyRecord, version: int) -> KeyTokenChange:
-        """Re-encrypt a key's pending material as the material of this version, and return the new key token.
+        """Re-encrypt the material that is waiting for a rotation, so that it belongs to key version ``version``.
 
         Raises:
-            RecordError: the pending key token was not supplied, or cannot be decrypted for this key.
+            RecordError: the record lacks the pending material, or that material cannot be decrypted for this key.
         """
 
     def suspend(self, key: VerifiedKeyRecord, public_key: bytes) -> SuspendedMaterial:
-        """Encrypt the material of every version under a new key, and encrypt that key to the owner's RSA public key.
+        """Encrypt the material of every key version under a new key, and encrypt that key to the owner's RSA key.
 
         Raises:
-            FormatError: unsuitable public key; the message says which ones are accepted.
-            RecordError: a key token was not supplied, or does not open for this key.
+            FormatError: ``public_key`` is unsuitable; the message says which public keys are accepted.
+            RecordError: the record lacks the material of a version, or that material cannot be decrypted for this key.
         """
 
     def decrypt_suspension_key(self, suspended: Suspension, private_key: bytes) -> Secret:
@@ -226,7 +235,7 @@ class Vault(Protocol):
         """Return usable key tokens for every version of a suspended key.
 
         Raises:
-            SealError: ``lock_key`` is not what ``decrypt_suspension_key`` returned for this key.
+            SealError: ``lock_key`` is not what ``decrypt_key_for_reinstatement`` returned for this key.
             RecordError: a key token was not supplied, or does not belong to this key.
         """
 

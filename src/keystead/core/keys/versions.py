@@ -51,7 +51,10 @@ def rotate_due_key(vault: Vault, key: VerifiedKeyRecord, now: int) -> KeyTransac
 
 
 def _compute_next_rotation_date(metadata: KeyMetadata, now: int) -> int:
-    """Return the due date plus one period; if that has passed too, as for a key that was disabled, count from now."""
+    """Return when the key is to be rotated next: one rotation period after the rotation that is now due.
+
+    If that date has passed too, as it may for a key that was disabled, the result is one rotation period from now.
+    """
     period = metadata.rotation_period * DAY_MS
     unchanged = metadata.rotation_due + period
     return unchanged if unchanged > now else now + period
@@ -75,10 +78,10 @@ def build_key_version(
 def generate_next_version(
     vault: Vault, metadata: KeyMetadata, kind: Literal["AUTOMATIC", "ON_DEMAND"], now: int, name: str = ""
 ) -> tuple[KeyTokenChange, dict[str, Any]]:
-    """Generate new material, and return its key token and the metadata changes.
+    """Generate key material for a rotation, and return it in encrypted form along with the metadata changes.
 
-    The material becomes the next version immediately. If the key has replicas, it is pending first, so that every
-    region can decrypt with it before any region encrypts with it.
+    For a key without replicas, the new material becomes current immediately. For a key with replicas, it is stored as
+    pending, so that every region can decrypt with it before any region encrypts with it.
     """
     number = PENDING_VERSION_NUMBER if metadata.replicas else metadata.newest_version.number + 1
     new = vault.generate_key_token(metadata, number)
@@ -88,9 +91,9 @@ def generate_next_version(
 
 
 def promote_pending_version(vault: Vault, key: VerifiedKeyRecord, now: int) -> tuple[KeyTokenChange, dict[str, Any]]:
-    """Return the key token and the metadata changes that turn pending material into the next version.
+    """Make a key's pending material its newest version; return the re-encrypted material and the metadata changes.
 
-    Raises RecordError if no material is pending, or its token was not supplied.
+    Raises RecordError if the key has no pending version, or if the record lacks that version's encrypted material.
     """
     metadata = key.metadata
     if metadata.pending is None:

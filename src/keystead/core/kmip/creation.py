@@ -42,7 +42,7 @@ def parse_create_request(payload: Item, now: int) -> ObjectMetadata:
 
 
 def parse_create_key_pair_request(payload: Item, now: int) -> tuple[ObjectMetadata, ObjectMetadata]:
-    """Parse a CreateKeyPair request, and return the metadata of the RSA private key and public key to generate."""
+    """Parse a CreateKeyPair request, and return the metadata for both halves of the new RSA key pair, private first."""
     tags = (Tag.COMMON_TEMPLATE_ATTRIBUTE, Tag.PRIVATE_KEY_TEMPLATE_ATTRIBUTE, Tag.PUBLIC_KEY_TEMPLATE_ATTRIBUTE)
     payload.reject_other_fields(tags)
     common, private, public = (_read_template(payload.find(tag)) for tag in tags)
@@ -88,7 +88,10 @@ def parse_register_request(payload: Item) -> tuple[ObjectMetadata, bytes]:
 
 
 def encode_new_aes_key_metadata(name: str, bits: int, now_seconds: int) -> bytes:
-    """Return the encoded metadata of a named, active AES key that an operator creates for a KMIP client."""
+    """Return the encoded KMIP metadata for a new AES key with this name, in the Active state.
+
+    This is for keys that an administrator creates on behalf of a KMIP client.
+    """
     attributes = (
         names.build_name_attribute(name),
         Attribute.of(names.CRYPTOGRAPHIC_ALGORITHM, Algorithm.AES),
@@ -146,7 +149,7 @@ def _get_algorithm(block: KeyBlock) -> Algorithm:
 
 
 def _set_algorithm_and_length(block: KeyBlock, attributes: Sequence[Attribute]) -> KeyBlock:
-    """Return a key's block with the algorithm and length from its attributes."""
+    """Return a copy of the KMIP Key Block with the Cryptographic Algorithm and Length taken from ``attributes``."""
     algorithm, length = (
         find_value(attributes, names.CRYPTOGRAPHIC_ALGORITHM),
         find_value(attributes, names.CRYPTOGRAPHIC_LENGTH),

@@ -36,6 +36,7 @@ _LAST_EDITABLE_STATE_BY_MUTABILITY: Final = {
     AttributeMutability.UNTIL_DEACTIVATED: State.ACTIVE,
     AttributeMutability.ALWAYS: State.COMPROMISED,
 }
+"""For each kind of attribute, the last lifecycle state of an object in which a client may still change it."""
 
 
 class ObjectMetadata(msgspec.Struct, frozen=True, gc=False):

@@ -3,7 +3,7 @@
 An item has a tag of 3 bytes, a type of 1 byte, a length of 4 bytes, a value, and zeros up to a multiple of 8 bytes. The
 value of a structure is a sequence of items. ``decode`` accepts only what ``encode`` would have written.
 
-    >>> item = decode(encode(structure(Tag.REQUEST_PAYLOAD, text(Tag.UNIQUE_IDENTIFIER, "1"))))
+    >>> item = decode(encode(build_structure_item(Tag.REQUEST_PAYLOAD, build_text_item(Tag.UNIQUE_IDENTIFIER, "1"))))
     >>> item.require(Tag.UNIQUE_IDENTIFIER).as_text()
     '1'
 
@@ -139,37 +139,37 @@ class Item(msgspec.Struct, frozen=True, gc=False):
 
 
 def structure(tag: int, *fields: Item | None) -> Item:
-    """Return a Structure of the fields that are not None."""
+    """Build a TTLV item of type Structure from the fields that are not None."""
     return Item(tag, ItemType.STRUCTURE, tuple([field for field in fields if field is not None]))
 
 
 def integer(tag: int, value: int) -> Item:
-    """Return an Integer."""
+    """Build a TTLV item of type Integer with this tag and value."""
     return Item(tag, ItemType.INTEGER, value)
 
 
 def enumeration(tag: int, value: int) -> Item:
-    """Return an Enumeration."""
+    """Build a TTLV item of type Enumeration with this tag and value."""
     return Item(tag, ItemType.ENUMERATION, value)
 
 
 def boolean(tag: int, *, value: bool) -> Item:
-    """Return a Boolean."""
+    """Build a TTLV item of type Boolean with this tag and value."""
     return Item(tag, ItemType.BOOLEAN, int(value))
 
 
 def date(tag: int, seconds: int) -> Item:
-    """Return a Date-Time."""
+    """Build a TTLV item of type Date-Time with this tag, from seconds since the Unix epoch."""
     return Item(tag, ItemType.DATE_TIME, seconds)
 
 
 def text(tag: int, value: str) -> Item:
-    """Return a Text String."""
+    """Build a TTLV item of type Text String with this tag and value."""
     return Item(tag, ItemType.TEXT_STRING, value)
 
 
 def byte_string(tag: int, value: bytes) -> Item:
-    """Return a Byte String."""
+    """Build a TTLV item of type Byte String with this tag and value."""
     return Item(tag, ItemType.BYTE_STRING, value)
 
 

@@ -262,7 +262,7 @@ def test_material_cannot_be_older_than_its_domain_key(service: SimulatedService,
         service.key_metadata(key_id).versions,
     )
     resting = {version.number: DomainKeyId(earlier.id)}
-    with pytest.raises(RecordError, match="had already been replaced"):
+    with pytest.raises(RecordError, match="older than the one that first encrypted it"):
         compute_shredding_progress(
             service.key_metadata(key_id), resting, replace(service.domain, domain_keys=(earlier, entry))
         )
