@@ -81,7 +81,11 @@ class AuthorizationCache:
         )
 
     def add(self, authorization: AuthorizationRequest, request_context: Sequence[RequestContext]) -> None:
-        """Add an allowed request, with one request context for each permission."""
+        """Cache the decision that a request is allowed.
+
+        ``request_context`` has one entry for each permission that the request needs. Each entry records which condition
+        keys the policies read, and their values.
+        """
         keys_read = self._requests.get(authorization) or _ConditionKeyDependencies(() for _ in request_context)
         if not keys_read.covers(request_context):
             keys_read = keys_read.merge(request_context)

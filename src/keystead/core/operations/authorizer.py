@@ -60,9 +60,10 @@ class PolicyAuthorizer:
         )
 
     def authorize(self, context: OperationContext, access: ActionOnResource) -> RequestContext | None:
-        """Authorize one access, and return the request context that records which condition keys were read.
+        """Check that the caller may perform one action on one resource.
 
-        Returns None if the decision depended on grant constraints, and so must not be cached.
+        Returns the request context, which records the condition keys that the policies tested, so that the decision can
+        be cached. Returns None if the decision depended on grant constraints, and so must not be cached.
 
         Raises:
             ServiceError: AccessDeniedException if the caller does not have the permission.
@@ -94,10 +95,10 @@ class PolicyAuthorizer:
         authorization: AuthorizationRequest,
         accesses: Callable[[], Sequence[ActionOnResource]],
     ) -> bool:
-        """Whether a cached authorization covers this request.
+        """Whether the cache holds a decision that allows this request.
 
-        ``accesses`` returns the permissions that it needs, and is called only if the cached decision depends on
-        condition keys.
+        The callback ``accesses`` returns the actions and resources that the request needs permission for. It is called
+        only if the cached decision depends on condition keys.
         """
         return self._authorization_cache.allows(
             authorization,
@@ -105,7 +106,7 @@ class PolicyAuthorizer:
         )
 
     def cache_allowed(self, authorization: AuthorizationRequest, request_context: Sequence[RequestContext]) -> None:
-        """Cache an allowed request, with the condition keys that were read for each permission."""
+        """Cache the decision that a request is allowed, along with the condition keys that the decision depends on."""
         self._authorization_cache.add(authorization, request_context)
 
     def charge_evaluation_steps(self, context: OperationContext, steps: int) -> None:

@@ -96,9 +96,10 @@ def get_key_conditions(key: VerifiedKeyRecord | None) -> ConditionKeys:
 
 
 def get_domain_conditions(domain: DomainState) -> ConditionKeys:
-    """Return the condition keys that list the attributes which the domain requires of modules and operators.
+    """Return the values of the condition keys ``keystead:ModuleAttributes`` and ``keystead:OperatorAttributes``.
 
-    Policies treat an empty list like a missing condition key.
+    They list the labels, such as ``place=frankfurt``, that all security modules and all operators of the domain must
+    have. Policies treat an empty list like a missing condition key.
     """
     placement = domain.placement
     return {
@@ -284,7 +285,7 @@ def get_create_grant_conditions(inputs: ConditionInputs[shapes.CreateGrantReques
 
 
 def get_grant_management_conditions(_inputs: ConditionInputs[Any]) -> ConditionKeys:
-    """Return the condition keys of ListGrants and RevokeGrant."""
+    """Return the condition keys, with their values, that policies can test in ListGrants and RevokeGrant."""
     return get_aws_resource_grant_conditions()
 
 

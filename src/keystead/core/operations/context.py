@@ -110,9 +110,10 @@ class Authorizer(Protocol):
     """Authorizes requests by policies and grants. Denies by default."""
 
     def authorize(self, context: "OperationContext", access: ActionOnResource) -> RequestContext | None:
-        """Authorize one access, and return the request context that records which condition keys were read.
+        """Check that the caller may perform one action on one resource.
 
-        Returns None if the decision depended on grant constraints, and so must not be cached.
+        Returns the request context, which records the condition keys that the policies tested, so that the decision can
+        be cached. Returns None if the decision depended on grant constraints, and so must not be cached.
 
         Raises:
             ServiceError: AccessDeniedException if the caller does not have the permission.
@@ -125,14 +126,14 @@ class Authorizer(Protocol):
         authorization: AuthorizationRequest,
         accesses: Callable[[], Sequence[ActionOnResource]],
     ) -> bool:
-        """Whether a cached authorization covers this request.
+        """Whether the cache holds a decision that allows this request.
 
-        ``accesses`` returns the permissions that it needs, and is called only if the cached decision depends on
-        condition keys.
+        The callback ``accesses`` returns the actions and resources that the request needs permission for. It is called
+        only if the cached decision depends on condition keys.
         """
 
     def cache_allowed(self, authorization: AuthorizationRequest, request_context: Sequence[RequestContext]) -> None:
-        """Cache an allowed request, with the condition keys that were read for each permission."""
+        """Cache the decision that a request is allowed, along with the condition keys that the decision depends on."""
 
     def charge_evaluation_steps(self, context: "OperationContext", steps: int) -> None:
         """Count expensive work, such as policy evaluation, against the rate limit of the caller's account.
@@ -251,8 +252,9 @@ def build_key_change(context: OperationContext, key: VerifiedKeyRecord, **change
     """Return a change to an existing key, with replay protection. ``change`` is passed to ``build_next_state``.
 
     Raises:
-        ProofReplayed: this authenticated request has already changed the key.
-        ServiceError: ThrottlingException if the key has too many recent changes, or one by the same signed request.
+        ProofReplayed: the request is a replay, because it has already changed the key.
+        ServiceError: ThrottlingException if the key has had too many recent changes. It is also raised in place of
+            ProofReplayed if the module has verified the client's signature, so that the client signs again and retries.
     """
     return build_next_state(
         context.vault, key, recent=add_replay_protection_entry(context, key.metadata.recent), **change
@@ -276,9 +278,10 @@ def record_signed_request(context: OperationContext, key: VerifiedKeyRecord) -> 
 def add_replay_protection_entry(
     context: OperationContext, before: tuple[ReplayProtectionEntry, ...] = ()
 ) -> tuple[ReplayProtectionEntry, ...]:
-    """Return the key's unexpired replay protection entries, plus one for this request.
+    """Return the IDs of the requests that recently changed a key, with this request added and expired ones removed.
 
-    Raises the same errors as ``build_key_change``.
+    The key's metadata stores this list to detect replays. Raises ProofReplayed or ThrottlingException if this request
+    is already listed, and ThrottlingException if the list is full.
     """
     live = tuple(recent for recent in before if recent.expires > context.now)
     claims = context.claims

@@ -67,12 +67,13 @@ class CustomKeyStoreClient(Protocol):
     """Sends requests to custom key stores and verifies their responses."""
 
     def get_response(self, context: KeyStoreContext, action: KeyStoreAction) -> KeyStoreResult:
-        """Return the key store's response.
+        """Return the custom key store's response to ``action``, if the front end has already obtained it.
 
         Raises:
-            KeyStoreRequired: the action must be performed first.
+            KeyStoreRequired: there is no response yet. The front end must send the action to the key store, and then
+                resubmit the customer's request together with the response.
             ServiceError: the key store returned this error.
-            Refusal: a response that was submitted with the request is not valid for it.
+            Refusal: the front end supplied a response that is not valid for this request.
         """
 
 

@@ -61,7 +61,8 @@ from keystead.primitives.secret import wipe
 _OBJECT_VALUE_ENCRYPTION_CONTEXT: Final = ServiceEncryptionContext({"kmip": "value"})
 """The encryption context of KMIP object values.
 
-An ordinary Decrypt request cannot decrypt a value, because ``require_usage`` rejects keys that protect KMIP objects.
+An ordinary Decrypt request cannot decrypt a value, because ``check_key_usage_and_algorithm`` rejects keys that protect
+KMIP objects.
 """
 _DESCRIPTION_PREFIX: Final = "KMIP object "
 
@@ -77,7 +78,7 @@ def check_authentication_method(claims: Claims) -> None:
         if claims.action not in kmip.KMIP_OPERATIONS or claims.attached is None or claims.attached.role:
             raise ServiceError(
                 "AccessDeniedException",
-                "A TLS client certificate can authenticate only an IAM user, for KMIP operations.",
+                "A TLS client certificate must belong to an IAM user, and can be used only for KMIP operations.",
             )
     elif claims.action in kmip.KMIP_OPERATIONS and claims.action != kmip.CREATE_KMIP_OBJECTS_OPERATION:
         # Keeps the values of objects away from front ends, and from anybody who has only an access key.
@@ -96,7 +97,11 @@ def get_create_conditions(_inputs: object) -> conditions.ConditionKeys:
 
 
 def get_destroy_conditions(inputs: conditions.ConditionInputs[kmip.KmipObjectRequest]) -> conditions.ConditionKeys:
-    """Return the condition keys of ScheduleKeyDeletion with the default waiting period."""
+    """Return the condition keys for destroying a KMIP object.
+
+    Destroying an object schedules the deletion of its KMS key. The condition keys are therefore those of a
+    ScheduleKeyDeletion request that uses the default waiting period.
+    """
     request = shapes.ScheduleKeyDeletionRequest(key_id=inputs.request.key_id)
     return conditions.get_schedule_deletion_conditions(
         conditions.ConditionInputs(inputs.claims, request, inputs.keys, inputs.key_index)
@@ -106,7 +111,7 @@ def get_destroy_conditions(inputs: conditions.ConditionInputs[kmip.KmipObjectReq
 def plan_describe_lookup(
     request: kmip.DescribeKmipObjectRequest, account: AccountId, region: Region
 ) -> RequiredKeysLookup:
-    """Return the lookup for an object by its key ID or its name."""
+    """Return which KMS key to load for DescribeKmipObject, given either its key ID or the object's owner and name."""
     reference: KeyReference
     if request.key_id is not None and request.owner is None and request.name is None:
         reference = parse_key_id_reference(request.key_id, account, region)
@@ -121,7 +126,7 @@ def plan_describe_lookup(
 
 
 def plan_list_lookup(request: kmip.ListKmipObjectsRequest, account: AccountId, region: Region) -> KmipObjectsPage:
-    """Return the lookup for a page of an owner's objects."""
+    """Return which page of an owner's KMIP objects to load for ListKmipObjects."""
     after = decode_marker(kmip.LIST_KMIP_OBJECTS_OPERATION, request.marker)
     if after and not is_key_id(after):
         raise ServiceError("InvalidMarkerException")
@@ -226,7 +231,10 @@ def update_object(
 def destroy_object(
     context: OperationContext, request: kmip.KmipObjectRequest, keys: tuple[VerifiedKeyRecord, ...]
 ) -> OperationResult:
-    """Schedule the deletion of the object's key with the longest waiting period, and free its names."""
+    """Destroy a KMIP object by scheduling the deletion of its KMS key.
+
+    The waiting period is the longest possible. The object's names can be reused immediately.
+    """
     return schedule_key_deletion(context, shapes.ScheduleKeyDeletionRequest(key_id=request.key_id), keys)
 
 
@@ -238,7 +246,7 @@ def _choose_owner(claims: Claims, request: kmip.CreateKmipObjectsRequest) -> str
         return get_owner_name(claims.principal)
     # An administrator who chose the value would know the key that the client then uses.
     if request.owner is None or any(new.value is not None for new in request.objects):
-        raise build_validation_error("To create KMIP objects with an access key, specify Owner and omit Value")
+        raise build_validation_error("Specify Owner and omit Value when you sign this request with an access key")
     return get_owner_name(request.owner)
 
 
@@ -297,7 +305,7 @@ def _compute_name_digests(names: Sequence[str]) -> tuple[bytes, ...]:
 
 
 def _format_description(owner: str, names: Sequence[str]) -> str:
-    """Return the description by which an administrator finds the key of an object."""
+    """Return the Description of the KMS key that protects a KMIP object, so that administrators can find that key."""
     return f'{_DESCRIPTION_PREFIX}"{names[0]}" of {owner}' if names else f"{_DESCRIPTION_PREFIX}of {owner}"
 
 

@@ -31,7 +31,10 @@ _LIST_RETIRABLE_GRANTS: Final = "ListRetirableGrants"
 def plan_list_keys_lookup(
     request: shapes.ListKeysRequest, account: AccountId, region: Region
 ) -> RequiredKeysLookup | KeysPage:
-    """Return the lookup for a page of the account's keys; empty if only keys shared by others are requested."""
+    """Return which page of the account's keys to load for ListKeys.
+
+    No keys are loaded if the request asks only for keys that other accounts own.
+    """
     limit = get_page_size("ListKeys", request.limit)
     after = decode_marker("ListKeys", request.marker)
     if after and not is_key_id(after):
@@ -44,7 +47,7 @@ def plan_list_keys_lookup(
 def plan_list_aliases_lookup(
     request: shapes.ListAliasesRequest, account: AccountId, region: Region
 ) -> RequiredKeysLookup | AliasesPage:
-    """Return the lookup for one key, or for a page of the account's aliases."""
+    """Return what to load for ListAliases: the key in the request, or else a page of the account's aliases."""
     limit = get_page_size("ListAliases", request.limit)
     if request.key_id is not None:
         return RequiredKeysLookup((KeyLookup(parse_key_id_reference(request.key_id, account, region), "none"),))
@@ -106,7 +109,7 @@ def _build_alias_entry(metadata: KeyMetadata, alias: KeyAlias) -> shapes.AliasLi
 def plan_retirable_grants_lookup(
     request: shapes.ListRetirableGrantsRequest, _account: AccountId, region: Region
 ) -> RetirableGrantsPage:
-    """Return the lookup for keys with grants that the principal may retire, starting at the marker."""
+    """Return which page of keys to load for ListRetirableGrants: keys with grants that the principal may retire."""
     principal = _get_retiring_principal(request)
     get_page_size(_LIST_RETIRABLE_GRANTS, request.limit)
     start, _ = _parse_retirable_grants_marker(request)
@@ -121,7 +124,10 @@ def get_list_retirable_permissions(request: shapes.ListRetirableGrantsRequest) -
 def list_retirable_grants(
     context: OperationContext, request: shapes.ListRetirableGrantsRequest, keys: tuple[VerifiedKeyRecord, ...]
 ) -> OperationResult:
-    """List grants by key and id. A page may have fewer entries than its limit and still not be the last."""
+    """Return a page of the grants that a principal may retire, sorted by key ID and then by grant ID.
+
+    A page may have fewer entries than its limit and still not be the last.
+    """
     name = normalize_grant_principal(_get_retiring_principal(request))
     _require_same_account(context, _get_retiring_principal(request), name)
     name = context.claims.existing_principals.get(name, name)
@@ -181,7 +187,10 @@ def _require_same_account(context: OperationContext, principal: str, name: str) 
 
 
 def _parse_retirable_grants_marker(request: shapes.ListRetirableGrantsRequest) -> tuple[KeyId, str]:
-    """Return the first key of the page, and the id of its last grant that was already listed (or an empty string)."""
+    """Return where the page starts: a key ID, and the ID of the grant after which to continue within that key.
+
+    The grant ID is empty if the page starts with the key's first grant.
+    """
     position = decode_marker(_LIST_RETIRABLE_GRANTS, request.marker)
     key_id, _, grant_id = position.partition("/")
     if position and not (is_key_id(key_id) and (is_grant_id(grant_id) or position == f"{key_id}/")):

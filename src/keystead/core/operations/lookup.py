@@ -66,7 +66,7 @@ class RequiredKeysLookup(msgspec.Struct, frozen=True, gc=False):
     lookups: tuple[KeyLookup, ...] = ()
 
     def list_callers_keys_first(self, account: str) -> list[tuple[int, KeyLookup]]:
-        """Return the lookups with their indexes, those for keys of the caller's own account first.
+        """Return (index, lookup) pairs, sorted so that keys in the caller's own account come before all other keys.
 
         Missing keys must be reported in this order. Otherwise an error about the caller's own key would show that the
         lookup of another account's key had succeeded, and so reveal that this key exists.
@@ -131,7 +131,10 @@ class SearchPage(msgspec.Struct, frozen=True, gc=False):
     limit: int
 
     def may_match(self, key_id: KeyId, record: KeyRecord) -> bool:
-        """Whether the record contains all words. Nothing is decoded, so false positives are possible."""
+        """Whether all search words occur in the key's ID, aliases or tags.
+
+        The aliases and tags are searched without decoding them, so false positives are possible.
+        """
         if not self.words:
             return True
         encoded = b"".join(
@@ -228,9 +231,7 @@ def _verify_search_page(page: SearchPage, keys: tuple[VerifiedKeyRecord, ...], n
     order = [key.metadata.key_id for key in keys]
     _verify_page(page, keys, order)
     if len(names) > 1 or any(not is_key_id(name) or name < max([page.after, *order]) for name in names):
-        raise RecordError(
-            "the position at which the key search should resume is invalid, or before the end of this page"
-        )
+        raise RecordError("the front end sent an invalid position for the next page of the key search")
 
 
 def _verify_page(
@@ -247,7 +248,7 @@ def _verify_page(
 
 def _verify_retirable_grants_page(page: RetirableGrantsPage, listed: list[KeyMetadata]) -> None:
     if any(metadata.region != page.region for metadata in listed):
-        raise RecordError("a listed key belongs to a different region")
+        raise RecordError("the front end sent a key from another region for ListRetirableGrants")
     order = [metadata.key_id for metadata in listed]
     if len(order) > page.limit + 1 or order != sorted(set(order)) or (order and order[0] < page.start):
         raise RecordError("the listed key records are not in order")

@@ -172,7 +172,10 @@ class Operation:
     def build_not_found_error(
         self, request: Shape, caller: SharedClaims, key_index: int, reference: KeyReference
     ) -> ServiceError:
-        """Return the error for a request whose key at this index does not exist."""
+        """Return the error for a request that refers to a key that does not exist.
+
+        ``key_index`` is the position of the missing key among the keys that the request refers to.
+        """
         actions = {permission.key: permission.action for permission in reversed(self.permissions(request))}
         lookup = self.lookup(request, AccountId(caller.account), caller.target_region)
         if isinstance(lookup, RequiredKeysLookup):
@@ -204,9 +207,10 @@ class CrossRegionStep:
 def perform_operation(
     operation: Operation, context: OperationContext, request: Shape, keys: tuple[VerifiedKeyRecord, ...]
 ) -> OperationResult:
-    """Authorize and perform an authenticated request on verified key records, and update their last-used time.
+    """Authorize and perform an authenticated request, and update the last-used time of the keys that it uses.
 
-    A dry run does all the work and discards the result. Raises the same errors as ``perform_without_usage_tracking``.
+    The records in ``keys`` must already be verified. A dry run does all the work and discards the result. Raises the
+    same errors as ``perform_without_usage_tracking``.
     """
     result = perform_without_usage_tracking(operation, context, request, keys)
     if getattr(request, "dry_run", None):
@@ -278,7 +282,7 @@ def _build_authorization_request(
 def must_hide_key_existence(
     operation: Operation, context: OperationContext, request: Shape, keys: tuple[VerifiedKeyRecord, ...], index: int
 ) -> bool:
-    """Whether the key at this index belongs to another account, and the caller must not learn that it exists."""
+    """Whether ``keys[index]`` belongs to another account, and the caller must not learn that this key exists."""
     metadata = keys[index].metadata
     if metadata.account == context.account:
         return False
@@ -304,9 +308,10 @@ def _is_cacheable(request: Shape) -> bool:
 def _authorize_uncached(
     operation: Operation, context: OperationContext, request: Shape, authorization: AuthorizationRequest
 ) -> OperationContext:
-    """Run all checks, and return the context with the request's attested recipient, if it has one.
+    """Run all checks on a request, cache the decision if possible, and return the context for the handler.
 
-    Caches the authorization together with the condition keys that policies read.
+    If the request has a Recipient (such as a Nitro enclave), its attestation document is verified, and the returned
+    context includes that recipient.
     """
     lookup, keys = authorization.lookup, authorization.keys
     verify_lookup(lookup, keys, context.names)
@@ -348,16 +353,21 @@ def _select_keys_needing_signature(
 
 
 def _is_key_cacheable(metadata: KeyMetadata) -> bool:
-    """Whether decisions about this key can be cached, because neither a signature nor the time affects them."""
+    """Whether authorization decisions about this key may be cached.
+
+    They may not if the key requires the module to verify each request's signature, or if the key's state depends on the
+    time or on a custom key store.
+    """
     return not metadata.signers and is_state_determined_by_metadata(metadata)
 
 
 def _authorize_all(
     operation: Operation, context: OperationContext, request: Shape, authorization: AuthorizationRequest
 ) -> list[RequestContext] | None:
-    """Authorize every required permission, and return the request context of each for the cache.
+    """Check every permission that the request needs, and return one request context per permission.
 
-    Returns None if a decision depended on grant constraints, and so must not be cached.
+    The contexts record which condition keys the policies tested, so that the decision can be cached. Returns None if a
+    decision depended on grant constraints, and so must not be cached.
     """
     contexts = []
     for permission in authorization.permissions:
@@ -381,10 +391,13 @@ def _require_accessible(
     lookup: RequiredKeysLookup,
     keys: tuple[VerifiedKeyRecord, ...],
 ) -> None:
-    """Raise the not-found error for a key that was deleted or shredded, or that this caller cannot address.
+    """Raise the not-found error for any key that the caller must see as missing.
 
-    A caller cannot address another account's key unless the operation works across accounts, nor, in a KMIP operation,
-    any key other than those of its own KMIP objects.
+    That applies to:
+
+    - a key that was deleted or shredded, unless the operation allows such keys;
+    - another account's key, unless the operation works across accounts;
+    - in a KMIP operation, a key that does not protect one of the caller's own KMIP objects.
     """
     if len(keys) > 1:
         # A key that does not exist is reported by the front end, before the other key is checked. A key that the caller

@@ -48,7 +48,7 @@ PAGE_SIZES: Final[Mapping[str, PageSize]] = MappingProxyType(
 
 
 def get_page_size(operation: str, limit: int | None) -> int:
-    """Return the page size; ValidationException if the request exceeds the maximum."""
+    """Return ``limit``, or the operation's default page size for None; raises ValidationException if out of range."""
     size = PAGE_SIZES[operation]
     return size.default if limit is None else require_in_range("limit", limit, 1, size.maximum)
 
@@ -63,7 +63,10 @@ def encode_marker(operation: str, position: str) -> str:
 
 
 def decode_marker(operation: str, marker: str | None) -> str:
-    """Return the position in a marker, or an empty string for None; raises InvalidMarkerException if invalid."""
+    """Decode a pagination marker, and return the ID or name at which the list continues.
+
+    Returns an empty string if there is no marker. Raises InvalidMarkerException if the marker is invalid.
+    """
     return _decode_and_check_marker(operation, marker, _PLAIN_MARKER_VERSION, 0, encode_marker)
 
 
@@ -95,9 +98,10 @@ def _encode_base64url(text: bytes) -> str:
 def paginate(
     operation: str, owner: str, entries: Iterable[T], name: Callable[[T], str], limit: int | None, marker: str | None
 ) -> tuple[list[T], str | None]:
-    """Return one page of an owner's entries, sorted by their unique names, and the marker of the next page or None.
+    """Return one page of ``entries``, sorted by their unique names, and the marker of the next page or None.
 
-    Raises InvalidMarkerException for a marker of another list.
+    ``owner`` is the ID of the key or account that the list belongs to. Raises InvalidMarkerException if ``marker``
+    comes from a different list.
     """
     size = get_page_size(operation, limit)
     position = _decode_and_check_marker(

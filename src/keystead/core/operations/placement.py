@@ -8,7 +8,10 @@ from keystead.core.protocols.aws_json import extension
 def describe_placement(
     context: OperationContext, _request: extension.DescribePlacementRequest, _keys: tuple[VerifiedKeyRecord, ...]
 ) -> OperationResult:
-    """Return the attributes that the region's domain requires of its security modules and operators."""
+    """Report where this region's keys are kept, and who operates them (DescribePlacement).
+
+    The response lists the labels, such as ``place=frankfurt``, that all security modules and all operators must have.
+    """
     domain = context.domain
     return OperationResult(
         extension.DescribePlacementResponse(

@@ -20,7 +20,10 @@ def require_usage(
     algorithm: str | None = SYMMETRIC_DEFAULT,
     usage: KeyUsageType = ENCRYPT_DECRYPT,
 ) -> None:
-    """Raise InvalidKeyUsageException unless the key has this usage and algorithm (None: the symmetric one)."""
+    """Raise InvalidKeyUsageException unless the key has this key usage and supports this algorithm.
+
+    An ``algorithm`` of None stands for SYMMETRIC_DEFAULT.
+    """
     # A KMIP client can destroy this key along with its object, so the key must not encrypt any other data.
     if metadata.kmip is not None:
         raise ServiceError(
@@ -89,7 +92,10 @@ def require_no_kmip_object(metadata: KeyMetadata) -> None:
 
 
 def require_no_key_store(metadata: KeyMetadata) -> None:
-    """Raise UnsupportedOperationException if the key is in a custom key store, unless that is the domain's own HSMs."""
+    """Raise UnsupportedOperationException if the key is backed by an HSM cluster or an external key store.
+
+    A key in the built-in key store, which consists of the security modules' own HSMs, is accepted.
+    """
     if metadata.external_backing_key is not None:
         raise _build_wrong_origin_error(metadata)
 
@@ -102,7 +108,7 @@ def require_auto_rotation_supported(metadata: KeyMetadata) -> None:
 
 
 def require_not_replica(metadata: KeyMetadata) -> None:
-    """Raise UnsupportedOperationException for a replica, whose primary key controls rotation."""
+    """Raise UnsupportedOperationException if the key is a replica. Only the multi-Region primary controls rotation."""
     if metadata.is_replica:
         raise _build_not_primary_error(metadata)
 

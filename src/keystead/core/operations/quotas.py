@@ -92,7 +92,11 @@ def _list_algorithm_members(request: type[Struct]) -> tuple[str, ...]:
 
 
 def select_quota_by_key_pair_spec(request: Any) -> str:  # noqa: ANN401, a request for a data key pair
-    """Return the quota for generating a key pair. RSA has a quota per key size; other key types have one each."""
+    """Return the name of the request quota for generating a data key pair.
+
+    RSA has a separate quota for each key size. ECC, ML-DSA and ML-KEM each have a single quota for all of their key
+    specs.
+    """
     family, _, size = request.key_pair_spec.partition("_")
     if family == "RSA":
         return f"GenerateDataKeyPairRsa{size}"

@@ -46,7 +46,7 @@ class UnconfiguredAttestationVerifier:
 
 
 def get_measurement_conditions(document: AttestationDocument) -> dict[str, str]:
-    """Return the measurements of a verified document by condition key.
+    """Return the ``kms:RecipientAttestation`` condition keys for the PCR values in a verified attestation document.
 
     See "Condition keys for attested platforms" in the AWS KMS Developer Guide. PCR0 is the digest of the enclave image.
     """

@@ -76,7 +76,10 @@ class AliasReference(msgspec.Struct, frozen=True, gc=False):
         )
 
     def refers_to(self, key: VerifiedKeyRecord) -> bool:
-        """Whether this alias points to the key, according to the key's authenticated record, not the index."""
+        """Whether this alias points to the key.
+
+        The answer comes from the key's authenticated record, because the database's alias index is not trusted.
+        """
         metadata = key.metadata
         return (
             metadata.account == self.account
@@ -106,7 +109,10 @@ KeyReference: TypeAlias = KeyIdReference | AliasReference | CiphertextReference
 
 
 def is_in_account(reference: KeyReference, account: str) -> bool:
-    """Whether the reference is limited to keys of this account. A ciphertext can refer to a key in any account."""
+    """Whether a key ID, ARN or alias can refer only to a key of this account.
+
+    This is never true for a key ID that was read from a ciphertext, because such a key may belong to any account.
+    """
     return not isinstance(reference, CiphertextReference) and reference.account == account
 
 
@@ -129,7 +135,7 @@ def require_alias(key: VerifiedKeyRecord, name: AliasName) -> KeyAlias:
     """Return the key's alias with this name; raises AliasMoved if it has none."""
     alias = find_alias(key, name)
     if alias is None:
-        raise AliasMoved("the key does not have the alias")
+        raise AliasMoved("the requested alias does not point to the key that was loaded for it")
     return alias
 
 
@@ -182,10 +188,14 @@ def parse_key_reference(text: str, account: AccountId, region: Region) -> KeyIdR
 
 
 def verify_reference(reference: KeyReference, key: VerifiedKeyRecord) -> None:
-    """Raise RecordError if the record is not the referenced key, or AliasMoved if the alias does not point to it."""
+    """Check that ``key`` is the key that the request refers to.
+
+    Raises AliasMoved if the request uses an alias that does not point to this key, and RecordError for any other
+    mismatch.
+    """
     if not reference.refers_to(key):
         if isinstance(reference, AliasReference):
-            raise AliasMoved("the key does not have the alias")
+            raise AliasMoved("the requested alias does not point to the key that was loaded for it")
         raise RecordError("the record does not belong to the requested key")
 
 

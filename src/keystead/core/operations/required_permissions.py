@@ -28,12 +28,15 @@ PermissionsGetter: TypeAlias = Callable[[Any], RequiredPermissions]
 
 
 def require_permission_on_key(operation: str) -> PermissionsGetter:
-    """Require the permission that is named after the operation, on the request's only key."""
+    """Declare that an operation on a single key needs the permission ``kms:<operation>`` on that key."""
     return _require_fixed_permissions(RequiredPermission(f"kms:{operation}", 0))
 
 
 def require_permission_without_resource(operation: str) -> PermissionsGetter:
-    """Require the permission that is named after the operation, without a resource. Only identity policies apply."""
+    """Declare that an operation needs the permission ``kms:<operation>``, but not on any particular key.
+
+    Only identity policies apply.
+    """
     return _require_fixed_permissions(RequiredPermission(f"kms:{operation}"))
 
 

@@ -26,7 +26,7 @@ _KEYS_SCANNED_PER_FILTERED_PAGE: Final = 1_000
 
 
 def plan_search_lookup(request: extension.SearchKeysRequest, account: AccountId, region: Region) -> SearchPage:
-    """Return the lookup for keys that may match, starting at the marker."""
+    """Return which keys to load for SearchKeys: the next page of keys that may contain the search words."""
     limit = get_page_size(extension.SEARCH_KEYS_OPERATION, request.limit)
     after = decode_marker(extension.SEARCH_KEYS_OPERATION, request.marker)
     if after and not is_key_id(after):

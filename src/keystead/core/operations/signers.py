@@ -17,7 +17,10 @@ from keystead.errors import ServiceError
 
 
 def require_signature(context: OperationContext, keys: Iterable[VerifiedKeyRecord]) -> None:
-    """Raise AccessDeniedException unless, for each key that has signers, one of them signed the request."""
+    """Raise AccessDeniedException if the request lacks a signature that one of these KMS keys requires.
+
+    A KMS key can list client public keys (its *signers*). The request must then be signed with one of them.
+    """
     signed = context.claims.signed
     for key in keys:
         signers = key.metadata.signers
@@ -73,8 +76,8 @@ def reject_alias_to_less_protected_key(
     if isinstance(parse_key_reference(name, context.account, context.region), AliasReference):
         raise ServiceError(
             "AccessDeniedException",
-            f"{name} points to a key that is not restricted to the signers of the source key. "
-            "To re-encrypt under a key with different signers or none, name it by ID or ARN, not by alias.",
+            f"The source key accepts only requests signed with certain public keys (keystead:SignedWith), but {name} "
+            "points to a key that accepts other requests too. To re-encrypt under that key, specify it by ID or ARN.",
         )
 
 
@@ -94,7 +97,7 @@ def validate_new_key_signers(
     if signers and not bypass and (signed is None or signed.signer not in signers):
         raise build_malformed_policy_error(
             "The new key policy will not allow you to update the key policy in the future: "
-            "sign the request with one of the keys in keystead:SignedWith."
+            "sign the request with an asymmetric access key whose public key is listed in keystead:SignedWith."
         )
     return signers
 

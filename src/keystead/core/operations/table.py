@@ -65,7 +65,10 @@ def _define_crypto_operation(
     needs: TokenSelector = "newest",
     repeated: BatchHandlerFactory | None = None,
 ) -> Operation:
-    """Define a cryptographic operation for the operation table. ``needs`` selects the key tokens to load."""
+    """Define a cryptographic operation for the table of operations.
+
+    The argument ``needs`` specifies which versions of the key's encrypted material to load.
+    """
     return Operation(
         name=name,
         lookup=_look_up_by_id_or_alias(needs),

@@ -372,7 +372,7 @@ def test_a_certificate_allows_no_other_operation(site: Installation) -> None:
         outcome = site.front_end.single(action, b"{}", **admin)
         assert (outcome.code, outcome.message) == (
             "AccessDeniedException",
-            "A TLS client certificate can authenticate only an IAM user, for KMIP operations.",
+            "A TLS client certificate must belong to an IAM user, and can be used only for KMIP operations.",
         )
     role = replace(admin["attached"], role=f"arn:aws:iam::{ACCOUNT}:role/admin")
     for claims in ({"context": admin["context"]}, admin | {"attached": role}):

@@ -23,7 +23,7 @@ MAX_ALIASES_PER_KEY: Final = 50
 
 
 def plan_create_alias_lookup(request: CreateAliasRequest, account: AccountId, region: Region) -> RequiredKeysLookup:
-    """Return the lookup for the target of a new alias; reject invalid and reserved alias names."""
+    """Return which key to load for CreateAlias: the target key. Rejects invalid and reserved alias names."""
     require_not_reserved(request.alias_name)
     return plan_alias_target_lookup(request, account, region)
 
@@ -36,7 +36,10 @@ def require_not_reserved(name: str) -> None:
 
 
 def plan_alias_target_lookup(request: CreateAliasRequest, account: AccountId, region: Region) -> RequiredKeysLookup:
-    """Return the lookup for the target of a new alias; reject invalid names, but allow reserved ones."""
+    """Return which key to load as the target of a new alias. Rejects invalid alias names.
+
+    Reserved names (``alias/aws/...``) are allowed here, because services create their default keys under such names.
+    """
     _require_alias_name(request.alias_name)
     if ":" in request.alias_name:  # the model's pattern allows it
         raise ServiceError("ValidationException", f"{request.alias_name} contains invalid characters for an alias")
@@ -44,7 +47,7 @@ def plan_alias_target_lookup(request: CreateAliasRequest, account: AccountId, re
 
 
 def plan_update_alias_lookup(request: UpdateAliasRequest, account: AccountId, region: Region) -> RequiredKeysLookup:
-    """Return the lookup for the alias's current key and its new key; reject reserved alias names."""
+    """Return which keys to load for UpdateAlias: the current and the new target. Rejects reserved alias names."""
     # Reserved aliases are protected as in CreateAlias. Repointing alias/aws/s3 would send new objects to another key,
     # and exempt that key from permissions boundaries.
     if request.alias_name.startswith(RESERVED_ALIAS_PREFIX):
@@ -60,7 +63,7 @@ def plan_update_alias_lookup(request: UpdateAliasRequest, account: AccountId, re
 
 
 def plan_delete_alias_lookup(request: DeleteAliasRequest, account: AccountId, region: Region) -> RequiredKeysLookup:
-    """Return the lookup for the alias's key."""
+    """Return which key to load for DeleteAlias: the key that the alias points to."""
     return RequiredKeysLookup((KeyLookup(_parse_alias_reference(request.alias_name, account, region), "none"),))
 
 

@@ -59,9 +59,9 @@ def build_event_page_query(request: LookupEventsRequest, account: str) -> EventP
 def sign_event_lookup_authorization(
     context: OperationContext, request: LookupEventsRequest, _keys: tuple[VerifiedKeyRecord, ...]
 ) -> OperationResult:
-    """Return a signed authorization with which the front end can fetch the requested page of audit events.
+    """Return a signed statement that allows the front end to fetch the requested page of audit events.
 
-    It expires when the request's authentication does.
+    The statement expires at the same time as the request's authentication.
     """
     permit = context.permit_events(build_event_page_query(request, context.account), context.claims.expires)
     return OperationResult(EventAuthorizationResponse(permit=permit))
@@ -72,7 +72,7 @@ def build_count_query(request: CountEventsRequest, account: str, now: int) -> Co
     minutes = request.period_in_minutes or _DEFAULT_PERIOD_MINUTES
     slots_per_period, rest = divmod(minutes * _MINUTE_MS, TIME_SLOT_DURATION_MS)
     if rest:
-        raise ServiceError("ValidationException", f"PeriodInMinutes must be a multiple of 15, and is {minutes}.")
+        raise ServiceError("ValidationException", f"PeriodInMinutes must be a multiple of 15, not {minutes}.")
     end = now if request.end_time is None else floor(request.end_time) * _SECOND_MS
     start = max(end - _DAY_MS if request.start_time is None else floor(request.start_time) * _SECOND_MS, 0)
     if end < start:
@@ -81,9 +81,9 @@ def build_count_query(request: CountEventsRequest, account: str, now: int) -> Co
     if periods > MAX_PERIODS_PER_QUERY or end - start > _MAX_TIME_RANGE_DAYS * _DAY_MS:
         raise ServiceError(
             "InvalidTimeRangeException",
-            f"The time range has {periods} periods in {ceil((end - start) / _DAY_MS)} days, and the limits are "
-            f"{MAX_PERIODS_PER_QUERY} periods and {_MAX_TIME_RANGE_DAYS} days. "
-            "Choose a shorter range or a longer period.",
+            f"A query can cover at most {MAX_PERIODS_PER_QUERY} periods and {_MAX_TIME_RANGE_DAYS} days, "
+            f"but this one covers {periods} periods and {ceil((end - start) / _DAY_MS)} days. "
+            "Choose a shorter time range or a larger PeriodInMinutes.",
         )
     return CountQuery(
         account,
@@ -100,9 +100,9 @@ def build_count_query(request: CountEventsRequest, account: str, now: int) -> Co
 def sign_event_count_authorization(
     context: OperationContext, request: CountEventsRequest, _keys: tuple[VerifiedKeyRecord, ...]
 ) -> OperationResult:
-    """Return a signed authorization with which the front end can have the requested audit events counted.
+    """Return a signed statement that allows the front end to request the counts of the specified audit events.
 
-    It expires when the request's authentication does.
+    The statement expires at the same time as the request's authentication.
     """
     permit = context.permit_events(build_count_query(request, context.account, context.now), context.claims.expires)
     return OperationResult(EventAuthorizationResponse(permit=permit))

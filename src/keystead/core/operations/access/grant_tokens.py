@@ -60,7 +60,7 @@ def is_grant_id(text: str) -> bool:
 
 
 def derive_grant_id(account: AccountId, key_id: KeyId, proof: bytes) -> str:
-    """Derive the id of a new grant from ``proof``, the unique ID of the authenticated request."""
+    """Derive the ID of a new grant from the account, the key ID and the unique ID of the CreateGrant request."""
     return hash_with_label(Label.GRANT_ID, account.encode(), key_id.encode(), proof).hex()
 
 

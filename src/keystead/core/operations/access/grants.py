@@ -71,7 +71,10 @@ _PRINCIPAL_MEMBERS: Final = frozenset({"GranteePrincipal", "RetiringPrincipal"})
 def plan_retire_grant_lookup(
     request: shapes.RetireGrantRequest, account: AccountId, region: Region
 ) -> RequiredKeysLookup:
-    """Return the lookup for the key of a grant, which is identified by a grant token or by key id and grant id."""
+    """Return which key to load for RetireGrant.
+
+    The request must specify either a grant token, or a key ID and a grant ID.
+    """
     by_id = request.key_id is not None
     if by_id is (request.grant_token is not None) or by_id is (request.grant_id is None):
         raise ServiceError("ValidationException", "Specify either GrantToken, or KeyId and GrantId.")
@@ -87,7 +90,7 @@ def plan_retire_grant_lookup(
 def find_named_principals(
     request: shapes.CreateGrantRequest | shapes.ListGrantsRequest | shapes.ListRetirableGrantsRequest,
 ) -> frozenset[str]:
-    """Return the grantee and retiring principals in a request; none if one is malformed."""
+    """Return the request's GranteePrincipal and RetiringPrincipal, or an empty set if either is malformed."""
     texts = [getattr(request, member, None) for member in ("grantee_principal", "retiring_principal")]
     try:
         return frozenset([normalize_grant_principal(text) for text in texts if text is not None])
@@ -117,7 +120,7 @@ def create_grant(
 def list_grants(
     context: OperationContext, request: shapes.ListGrantsRequest, keys: tuple[VerifiedKeyRecord, ...]
 ) -> OperationResult:
-    """List the key's grants by id, optionally only those with this id or grantee."""
+    """Return a page of the key's grants, sorted by grant ID. The request can filter them by grant ID or grantee."""
     (key,) = keys
     if request.grantee_principal is not None and request.grantee_service_principal is not None:
         raise ServiceError("ValidationException", "Specify either GranteePrincipal or GranteeServicePrincipal.")

@@ -50,9 +50,11 @@ def get_parameters_for_import(
 def import_key_material(
     context: OperationContext, request: shapes.ImportKeyMaterialRequest, keys: tuple[VerifiedKeyRecord, ...]
 ) -> OperationResult:
-    """Import a key's first material, reimport earlier material, or import a symmetric key's next material.
+    """Import key material into a key.
 
-    The next material becomes current when the key is rotated. The key is enabled once none of its material is missing.
+    The material can be for the key's first version, for an existing version (a reimport), or for the next rotation of a
+    symmetric key. In the last case, it becomes current only when the key is rotated. The key is enabled once every
+    version has its material.
     """
     (key,) = keys
     require_imported_origin(key.metadata)
@@ -81,7 +83,10 @@ def import_key_material(
 def delete_imported_key_material(
     context: OperationContext, request: shapes.DeleteImportedKeyMaterialRequest, keys: tuple[VerifiedKeyRecord, ...]
 ) -> OperationResult:
-    """Delete imported key material, by default the current version. The key is unusable until it is reimported."""
+    """Delete imported key material, by default that of the current version.
+
+    The key cannot be used until the material is imported again.
+    """
     (key,) = keys
     require_imported_origin(key.metadata)
     version = _find_material_to_delete(key.metadata, request)
@@ -180,7 +185,7 @@ def _choose_import_target(
     if request.import_type == "NEW_KEY_MATERIAL" or not (request.import_type or metadata.versions):
         if metadata.is_replica:
             raise _build_incorrect_material_error(
-                f"New key material must first be imported into the primary key of {metadata.arn}."
+                f"{metadata.arn} is a replica. Import new key material into its multi-Region primary key first."
             )
         return _choose_new_version_number(metadata, before, material), None
     if before is None:
@@ -211,7 +216,10 @@ def _build_imported_version(
     expires: int,
     now: int,
 ) -> KeyVersion:
-    """Return the key version that holds the imported material; ``before`` is the existing one for a reimport."""
+    """Return the key version that holds the imported material.
+
+    If the material is being reimported, ``before`` is its existing key version. Otherwise ``before`` is None.
+    """
     created = build_key_version(new, now, "CREATED" if number == _FIRST_KEY_VERSION else "ON_DEMAND")
     version = created if before is None else replace(before, token=created.token, removed_from=None)
     description = version.description if request.key_material_description is None else request.key_material_description

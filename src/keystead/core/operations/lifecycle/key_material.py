@@ -48,10 +48,10 @@ def list_key_materials(
 def end_key_material(
     context: OperationContext, request: extension.EndKeyMaterialRequest, keys: tuple[VerifiedKeyRecord, ...]
 ) -> OperationResult:
-    """Permanently remove the material of an older version. Nothing that it encrypted can be decrypted again.
+    """Permanently remove the material of an older version of a key (EndKeyMaterial).
 
-    As a safety check, the request must include the date on which the version was last used. A repeated request changes
-    nothing.
+    Data that was encrypted under that version can no longer be decrypted. As a safety check, the request must include
+    the date on which the version was last used. A repeated request changes nothing.
     """
     (key,) = keys
     metadata = key.metadata
@@ -79,9 +79,10 @@ def end_key_material(
 def _check_material_safe_to_destroy(
     metadata: KeyMetadata, version: KeyVersion, request: extension.EndKeyMaterialRequest
 ) -> None:
-    """Raise KMSInvalidStateException for the newest version, or if LastUsedDate is not the version's last use.
+    """Raise KMSInvalidStateException unless this key version's material may be destroyed.
 
-    The date check keeps a caller from destroying material that has been used since the caller last looked.
+    The version must not be the key's current one, and the request's LastUsedDate must match the version's last use. The
+    date check keeps a caller from destroying material that has been used since the caller last checked.
     """
     if version is metadata.newest_version:
         raise ServiceError(

@@ -32,7 +32,7 @@ _PER_VERSION_USAGE_MIN_FORMAT_LEVEL: Final = 2
 def get_key_last_usage(
     _context: OperationContext, _request: shapes.GetKeyLastUsageRequest, keys: tuple[VerifiedKeyRecord, ...]
 ) -> OperationResult:
-    """Return the time and the operation of the key's last recorded use."""
+    """Return when the key was last used, and for which operation."""
     (key,) = keys
     metadata = key.metadata
     created = to_api_timestamp(metadata.created)
@@ -49,10 +49,11 @@ def get_key_last_usage(
 def record_last_use(
     operation: str, context: OperationContext, keys: tuple[VerifiedKeyRecord, ...], result: OperationResult
 ) -> OperationResult:
-    """Return ``result`` with added changes that update the last-used time of ``keys``.
+    """Return a copy of ``result`` that also updates the last-used time of each key in ``keys``.
 
-    A key is updated only if its stored time is at least ``LAST_USED_RESOLUTION_MS`` old, or the use of an older version
-    must be recorded. ``result`` may create other keys, but must not change any of ``keys``.
+    A key is updated only in two cases: its stored time is at least ``LAST_USED_RESOLUTION_MS`` old, or the request used
+    one of its older key versions whose own last-used time needs updating. ``result`` may create other keys, but must
+    not change any of ``keys``.
     """
     if len(keys) == 1 and not result.old_versions and not _is_stale(context, keys[0].metadata.used):
         return result  # nearly every request
@@ -78,7 +79,10 @@ def _is_stale(context: OperationContext, used: int) -> bool:
 def _build_older_version_usage_fields(
     operation: str, context: OperationContext, metadata: KeyMetadata, result: OperationResult
 ) -> dict[str, Any]:
-    """Return the metadata change that records uses of older versions; empty if they are already recorded."""
+    """Return the metadata change that records that this request used key versions other than the newest.
+
+    The result is empty if no such version was used, or if its last-used time is already up to date.
+    """
     if not result.old_versions:
         return {}
     known = {use.version: use for use in metadata.old_uses}

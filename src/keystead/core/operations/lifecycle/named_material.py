@@ -56,9 +56,10 @@ def encrypt_with_named_material(
     request: extension.DesignatedEncryptRequest,
     keys: tuple[VerifiedKeyRecord, ...],
 ) -> OperationResult:
-    """Encrypt with the key version that has the caller-chosen name; if there is none, create it first.
+    """Encrypt with the key version that the request specifies by name, creating that version first if necessary.
 
-    ``encrypt`` and ``rotate`` are the definitions of Encrypt and RotateKeyOnDemand, whose permissions these steps need.
+    ``encrypt`` and ``rotate`` are the entries for Encrypt and RotateKeyOnDemand in the table of operations. The caller
+    needs permission for Encrypt, and also for RotateKeyOnDemand if a version is created.
     """
     kms_request = EncryptRequest(
         key_id=expand_key_name(str(request.key_id)),
@@ -112,9 +113,10 @@ def create_named_key(
 
 
 def _require_same_policy(context: OperationContext, key: VerifiedKeyRecord, policy: str, alias: AliasName) -> None:
-    """Raise AlreadyExistsException unless the key has this policy, and the signers that the policy names.
+    """Raise AlreadyExistsException unless the existing key has the same policy as the request.
 
-    This stops name squatting: if another user created the name first, the caller would encrypt under that user's key.
+    The key must also require request signatures from the same public keys that the policy lists. This stops name
+    squatting: if another user created the name first, the caller would encrypt under that user's key.
     """
     requested = validate_key_policy(context, key, policy, bypass=True)
     # Parsed policies are compared, so that white space and the order of JSON members do not matter.
@@ -123,7 +125,8 @@ def _require_same_policy(context: OperationContext, key: VerifiedKeyRecord, poli
     ):
         raise ServiceError(
             "AlreadyExistsException",
-            f"{alias} is the name of {key.metadata.arn}, whose policy or signers differ from those in the request. "
+            f"{alias} already points to {key.metadata.arn}, which has a different key policy or different "
+            "keystead:SignedWith values than the request. "
             "Choose another name, or omit Policy to create new material for that key.",
         )
 
@@ -140,10 +143,11 @@ def create_with_alias(
 ) -> KeyTransaction:
     """Return the change that creates a key together with an alias.
 
-    ``material`` is a caller-chosen name for the key's first version. ReKey also passes the old key as ``successor_of``,
-    whose signers the new key gets, and in ``inherited`` the old key's attachments (its policy) that replace the new
-    key's own. A reserved alias name (``alias/aws/...``) is allowed only if a service makes the request on a customer's
-    behalf.
+    ``material`` is a caller-chosen name for the key's first version. A reserved alias name (``alias/aws/...``) is
+    allowed only if a service makes the request on a customer's behalf.
+
+    ReKey passes two more arguments. ``successor_of`` is the old key: the new key will require request signatures from
+    the same public keys. ``inherited`` holds the old key's policy, which replaces the new key's own.
     """
     if not context.claims.is_forwarded:
         require_not_reserved(alias)
@@ -171,7 +175,10 @@ def create_with_alias(
 def plan_encrypt_lookup(
     request: extension.DesignatedEncryptRequest, account: AccountId, region: Region
 ) -> RequiredKeysLookup:
-    """Return the lookup for the key; raises ValidationException without a key id or a default key."""
+    """Return which key to load for Keystead.Encrypt.
+
+    Raises ValidationException if the request has no key ID and the caller has no default key.
+    """
     if request.key_id is None:
         raise build_missing_member_error("keyId")
     return RequiredKeysLookup(
@@ -182,7 +189,7 @@ def plan_encrypt_lookup(
 def plan_named_key_lookup(
     request: extension.CreateNamedKeyRequest, account: AccountId, region: Region
 ) -> OptionalKeyLookup:
-    """Return the lookup for the key that has the requested name, if there is one."""
+    """Return which key to load for Keystead.CreateKey: the one whose alias is the requested name. It may not exist."""
     return OptionalKeyLookup(AliasReference(account, region, AliasName(f"{ALIAS_PREFIX}{request.key_id}")))
 
 

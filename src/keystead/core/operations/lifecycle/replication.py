@@ -74,7 +74,7 @@ def start_replicate_key(
 def plan_former_replica_lookup(
     request: shapes.ReplicateKeyRequest, account: AccountId, region: Region
 ) -> OptionalKeyLookup:
-    """Return the lookup for an earlier replica of the key in this region, which the new one would replace."""
+    """Return which key to load in the new replica's region: an earlier replica of the key, which may not exist."""
     return OptionalKeyLookup(_parse_related_key(request.key_id, account, region))
 
 
@@ -84,10 +84,10 @@ def make_replica(
     request: shapes.ReplicateKeyRequest,
     keys: tuple[VerifiedKeyRecord, ...],
 ) -> OperationResult:
-    """Create a replica with the id and material of its primary, and its own policy, tags and description.
+    """Create a replica with the ID and material of its primary, and its own policy, tags and description.
 
     The replica's state is Creating until the primary has added it to its list of replicas. It may replace a shredded
-    replica, but no other key. ``create`` is a definition of CreateKey with the permissions that this step needs.
+    replica, but no other key. ``create`` is used only to check that the caller has permission for CreateKey.
     """
     primary = context.replication.read_contents(context.replication_message, context.region).shared
     # Authorize first: decrypting the material is slow for some keys, and unauthorized callers must not cause that work.
@@ -115,7 +115,7 @@ def _build_create_key_request(
 def plan_related_key_lookup(
     request: shapes.UpdatePrimaryRegionRequest, account: AccountId, region: Region
 ) -> RequiredKeysLookup:
-    """Return the lookup for the related key in this region."""
+    """Return which key to load for UpdatePrimaryRegion in the new primary region: that region's copy of the key."""
     return RequiredKeysLookup((KeyLookup(_parse_related_key(request.key_id, account, region), "none"),))
 
 
@@ -163,11 +163,13 @@ def update_primary_region(
 def accept_promotion_to_primary(
     context: OperationContext, request: shapes.UpdatePrimaryRegionRequest, keys: tuple[VerifiedKeyRecord, ...]
 ) -> OperationResult:
-    """Agree to make this key the primary, and return a message with its shared properties for the current primary.
+    """Agree to make this key the multi-Region primary, and return the reply to the current primary's region.
 
-    If this key is already the primary, then the sender was restored from an old backup and wrongly acts as the primary
-    too. This key then raises the revision number (edition) of the shared properties above both keys' numbers, and sends
-    them to every region.
+    The reply contains this key's copy of the properties that all replicas share.
+
+    This key may already be the primary, if the other key was restored from an old backup and wrongly acts as the
+    primary too. This key then gives its shared properties a higher revision number than either key had, and sends the
+    properties to every region.
     """
     (key,) = keys
     sender, related = Region(context.claims.region), key.metadata.multi_region
@@ -255,11 +257,13 @@ def _replace_shredded_replica(
     tokens: tuple[KeyTokenChange, ...],
     attachments: dict[str, bytes],
 ) -> KeyChange:
-    """Return the change that replaces a shredded replica with a new one.
+    """Return the change that replaces a destroyed (shredded) replica with a new one.
 
-    Only two things carry over from the old record. One is the list of recent request IDs, which still prevents replay.
-    The other is the domain key under which each version's material was first stored: if the new replica is shredded,
-    the old replica's copies of that material must become unreadable too.
+    Only two things carry over from the old record:
+
+    - The list of recent request IDs, which still prevents replay.
+    - For each key version, the ID of the first domain key that encrypted it. If the new replica is ever shredded, the
+      old replica's copies of the material must become unreadable too, and this ID tells which domain keys to destroy.
     """
     first_domain_keys = {version.material_id: version.domain_key for version in former.metadata.all_versions}
 

@@ -92,7 +92,10 @@ def build_rotation_change(context: OperationContext, key: VerifiedKeyRecord, nam
 
 
 def _promote_imported_material(context: OperationContext, key: VerifiedKeyRecord) -> KeyChange:
-    """Return the change that makes pending imported material current, once it was imported in every region."""
+    """Return the change that rotates a key to the material that was imported for its next rotation.
+
+    Raises KMSInvalidStateException unless that material has been imported in every region of the key.
+    """
     metadata = remove_expired_material(key.metadata, context.now, context.vault.newest_domain_key)
     if metadata.pending is None or is_pending_material_missing(metadata):
         raise ServiceError(
@@ -143,7 +146,8 @@ def get_key_rotation_status(
 ) -> OperationResult:
     """Return the rotation settings. Rotation counts as disabled while deletion is pending.
 
-    An on-demand rotation is reported only while it waits for a related key; otherwise it completes within its request.
+    An on-demand rotation is reported as in progress only until every replica has received the new material. For a key
+    without replicas, it completes within the RotateKeyOnDemand request.
     """
     (key,) = keys
     metadata = key.metadata

@@ -30,10 +30,11 @@ from keystead.errors import ServiceError
 def shred_key(
     context: OperationContext, _request: extension.ShredKeyRequest, keys: tuple[VerifiedKeyRecord, ...]
 ) -> OperationResult:
-    """Permanently destroy (shred) a key, whatever its state. This cannot be undone.
+    """Permanently destroy (shred) a key, whatever its state. Unlike ScheduleKeyDeletion, this has no waiting period.
 
-    A repeated request writes nothing. A write would encrypt the key's metadata under the current domain key, and
-    shredding could then not complete until that domain key is destroyed too.
+    Shredding cannot be undone. It is complete once the domain keys that encrypted the key have been destroyed. A
+    repeated request therefore leaves the record unchanged: rewriting it under the current domain key would add that key
+    to those that must be destroyed.
     """
     (key,) = keys
     _require_no_replicas(key.metadata)
@@ -76,9 +77,10 @@ def put_shredding_rule(
 def delete_shredding_rule(
     context: OperationContext, _request: extension.DeleteShreddingRuleRequest, keys: tuple[VerifiedKeyRecord, ...]
 ) -> OperationResult:
-    """Delete the rule.
+    """Delete the rule that would destroy (shred) the key automatically.
 
-    The key is rewritten even if it had no rule, to store the request's ID and so prevent a later replay.
+    The key's metadata is updated even if there is no such rule, to store the request's ID and so prevent a later
+    replay.
     """
     (key,) = keys
     return OperationResult(
@@ -90,7 +92,11 @@ def delete_shredding_rule(
 def describe_shredding(
     context: OperationContext, _request: extension.DescribeShreddingRequest, keys: tuple[VerifiedKeyRecord, ...]
 ) -> OperationResult:
-    """Report the domain keys that protect the key's material, which modules had them, and whether shredding is done."""
+    """Report how far the permanent destruction (shredding) of a key has progressed.
+
+    The response lists the domain keys that protect the key's material, and the security modules that have had access to
+    those domain keys.
+    """
     (key,) = keys
     metadata = key.metadata
     progress = compute_shredding_progress(metadata, key.get_token_domain_keys(), context.domain)
@@ -160,7 +166,7 @@ def _get_domain_key_status(domain_key: DomainKeyEntry | DroppedKey) -> extension
 
 
 def describe_domain_key_holder(holder: SealingKeyRecord) -> extension.HolderOfDomainKey:
-    """Return the response entry for a security module's key pair that could decrypt a domain key."""
+    """Return the response entry for one public key of a security module to which a domain key has been encrypted."""
     return extension.HolderOfDomainKey(
         module_id=holder.module.hex(),
         sealing_key=holder.sealing.hex(),

@@ -102,16 +102,17 @@ def hand_over_key(
 def confirm_handover(
     context: OperationContext, request: extension.ConfirmHandoverRequest, keys: tuple[VerifiedKeyRecord, ...]
 ) -> OperationResult:
-    """Delete Keystead's copy of the encrypted material that HandOverKey returned.
+    """Delete Keystead's copy of the encrypted key material that HandOverKey returned to the key's owner.
 
-    The owner proves that it has an intact copy by sending its digest. The operation is idempotent.
+    The request must contain the SHA-256 of that material, as proof that the owner's copy is intact. The operation is
+    idempotent.
     """
     (key,) = keys
     suspended = key.metadata.suspended
     if suspended is None or not suspended.is_handed_over:
         raise ServiceError(
             "KMSInvalidStateException",
-            f"{key.metadata.arn} has not been handed over to its owner. Call HandOverKey first.",
+            f"There is nothing to confirm for {key.metadata.arn}. Call HandOverKey before ConfirmHandover.",
         )
     # Keeps the only good copy from being deleted while the owner holds a damaged or outdated sealed key.
     if request.sealed_key_digest != suspended.holder.hex():
@@ -145,7 +146,8 @@ def reinstate_key(
                 tokens = context.vault.reinstate(key, lock_key)
             except SealError:
                 raise build_validation_error(
-                    "LockKey is not the result of decrypting the Lock that DescribeSuspension returns"
+                    "LockKey is incorrect. To get it, decrypt the Lock field of the DescribeSuspension response "
+                    "with your private key"
                 ) from None
     change = build_key_change(
         context, key, tokens=tokens, suspended=None, **build_token_digest_fields(key.metadata, tokens)
@@ -158,7 +160,10 @@ def reinstate_key(
 def _restore_tokens_from_owner_copy(
     context: OperationContext, key: VerifiedKeyRecord, suspended: Suspension, request: extension.ReinstateKeyRequest
 ) -> tuple[KeyTokenChange, ...]:
-    """Return usable key tokens, rebuilt from the encrypted material (SealedKey) that the owner sent back."""
+    """Rebuild the stored material of every key version from the request's SealedKey.
+
+    SealedKey is the encrypted key material that HandOverKey returned when it suspended the key.
+    """
     if request.sealed_key is None or sha256(request.sealed_key) != suspended.holder:
         raise build_validation_error("SealedKey must be the sealed key that HandOverKey returned")
     return context.vault.handover.restore_key_tokens(key, request.sealed_key)
@@ -174,7 +179,7 @@ def _get_suspension_key(
     if request.lock_key is not None and request.private_key is None:
         return Secret.from_buffer(bytearray(request.lock_key))
     if request.private_key is None or request.lock_key is not None:
-        raise build_validation_error("Specify exactly one of LockKey and PrivateKey")
+        raise build_validation_error("Specify either PrivateKey or LockKey (the decrypted Lock field), but not both")
     try:
         return context.vault.decrypt_suspension_key(suspended, request.private_key)
     except FormatError as error:
@@ -185,9 +190,10 @@ def _get_suspension_key(
 def describe_suspension(
     context: OperationContext, _request: extension.DescribeSuspensionRequest, keys: tuple[VerifiedKeyRecord, ...]
 ) -> OperationResult:
-    """Return the data that the owner needs to reinstate the key, and the progress of the suspension.
+    """Report the progress of SuspendKey or HandOverKey, and return the data that ReinstateKey needs.
 
-    The suspension is pending as long as old copies of the key material could be decrypted without the owner.
+    A suspended key can be made usable again only with a secret that the customer holds. The suspension is reported as
+    pending as long as an old copy of the key material, such as one in a backup, is readable without that secret.
     """
     (key,) = keys
     progress, suspended = compute_suspension_progress(key.metadata, context.domain), key.metadata.suspended

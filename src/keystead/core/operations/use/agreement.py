@@ -12,9 +12,9 @@ from keystead.errors import FormatError, SealError, ServiceError
 def derive_shared_secret(
     context: OperationContext, request: shapes.DeriveSharedSecretRequest, keys: tuple[VerifiedKeyRecord, ...]
 ) -> OperationResult:
-    """Derive a shared secret with a peer's public key; raises ValidationException if that key is invalid.
+    """Derive a shared secret from the KMS key and a peer's public key.
 
-    The error has no message.
+    Raises ValidationException if the peer's public key is invalid.
     """
     (key,) = keys
     metadata = key.metadata

@@ -188,7 +188,11 @@ class _BatchRunner:
         """The change that created a key for an item. The other items use that key."""
 
     def perform(self, names: Hashable, request: ItemRequest) -> _ItemResult:
-        """Perform the operation for one item; ``names`` is the result of ``_get_key_selector`` for it."""
+        """Perform the operation for one item of the batch.
+
+        ``names`` identifies the keys that the item needs. Items with equal ``names`` and the same encryption context
+        are authorized only once.
+        """
         encryption_context = request.encryption_context
         access = names, tuple(encryption_context.items()) if encryption_context else None
         keys, handle = self._permitted.get(access) or (self._resolve_keys(request), None)
@@ -244,7 +248,10 @@ class _BatchRunner:
         return self._found[reference]
 
     def _add_created_key(self, change: KeyTransaction) -> VerifiedKeyRecord:
-        """Add the key that an item created, and return it. A batch creates at most one key."""
+        """Return the key that an item has created, and make it available to the batch's later items.
+
+        A batch creates at most one key.
+        """
         key = build_record_after_change(self._context, change)
         self.created, self._keys = change, (*self._keys, key)
         self._found.clear()
@@ -261,7 +268,7 @@ def _get_key_selector(item: Any) -> Hashable:  # noqa: ANN401, an item of any ba
 def _plan_item_lookup(
     operation: Operation, request: ItemRequest, account: AccountId, region: Region
 ) -> RequiredKeysLookup | OptionalKeysLookup | ServiceError:
-    """Return the lookup of an item, or the error if it names no key."""
+    """Return which keys to load for one item of a batch, or the item's error if it specifies no valid key."""
     if getattr(request, "key_id", None) == MISSING_KEY_ID:
         return build_missing_member_error("keyId")
     try:
@@ -317,7 +324,10 @@ def _build_audit_groups(results: Iterable[_ItemResult]) -> tuple[BatchAuditGroup
 
 
 def _get_audited_context(item: _ItemResult) -> Mapping[str, str]:
-    """Return the encryption context to audit for an item; empty if the item was rejected because it was too long."""
+    """Return the encryption context to record in the audit trail for a batch item.
+
+    The result is empty if the item failed and its encryption context exceeds the size limit.
+    """
     encryption_context = item.encryption_context or {}
     return (
         {}

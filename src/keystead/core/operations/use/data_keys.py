@@ -34,7 +34,7 @@ def generate_data_key_without_plaintext(
     request: shapes.GenerateDataKeyWithoutPlaintextRequest,
     keys: tuple[VerifiedKeyRecord, ...],
 ) -> OperationResult:
-    """Generate a data key; return it encrypted only."""
+    """Generate a data key, and return only its encrypted copy."""
     (key,) = keys
     plaintext, blob = _generate_and_encrypt_data_key(context, request, key, "GenerateDataKeyWithoutPlaintext")
     wipe(plaintext)
@@ -69,7 +69,7 @@ def generate_data_key_pair_without_plaintext(
     request: shapes.GenerateDataKeyPairWithoutPlaintextRequest,
     keys: tuple[VerifiedKeyRecord, ...],
 ) -> OperationResult:
-    """Generate a data key pair; return its private key encrypted only."""
+    """Generate a data key pair, and return the public key and only an encrypted copy of the private key."""
     (key,) = keys
     pair, blob = _generate_and_encrypt_key_pair(context, request, key, "GenerateDataKeyPairWithoutPlaintext")
     wipe(pair.private_key)

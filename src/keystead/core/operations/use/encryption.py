@@ -88,14 +88,14 @@ def _is_dry_run_without_ciphertext(request: DecryptRequest | ReEncryptRequest) -
 
 
 def plan_source_key_lookup(source: DecryptionParameters, account: AccountId, region: Region) -> KeyLookup:
-    """Return the lookup for the decryption key: the key that the request names, or else the one in the ciphertext.
+    """Return which key to load for a decryption: the one in the request's key ID, or else the one in the ciphertext.
 
-    If the request gives a bare key id that equals the one in the ciphertext, the key is looked up as if no id were
-    given, because it may belong to another account.
+    If the request has a bare key ID that equals the one in the ciphertext, the key is looked up as if the request had
+    no key ID, because the key may belong to another account.
 
     Raises:
-        ServiceError: InvalidCiphertextException for a malformed ciphertext; ValidationException without one, or
-            without a key id if the ciphertext is ignored.
+        ServiceError: InvalidCiphertextException if the ciphertext is malformed. ValidationException if the ciphertext
+            is missing, or if a dry run that ignores the ciphertext has no key ID.
     """
     if source.ignored:
         if source.key_id is None:
@@ -113,7 +113,7 @@ def plan_source_key_lookup(source: DecryptionParameters, account: AccountId, reg
 
 
 def decode_ciphertext_blob(ciphertext: bytes) -> CiphertextBlob | KeyStoreCiphertextBlob:
-    """Return the decoded ciphertext blob; InvalidCiphertextException without a message if it is malformed."""
+    """Decode a ciphertext blob; raises InvalidCiphertextException if the blob is malformed."""
     try:
         return decode_any_blob(ciphertext)
     except FormatError as error:
@@ -121,12 +121,12 @@ def decode_ciphertext_blob(ciphertext: bytes) -> CiphertextBlob | KeyStoreCipher
 
 
 def plan_decrypt_lookup(request: DecryptRequest, account: AccountId, region: Region) -> RequiredKeysLookup:
-    """Return the lookup for the ciphertext's key."""
+    """Return which key to load for Decrypt: the key under which the ciphertext was encrypted."""
     return RequiredKeysLookup((plan_source_key_lookup(get_decrypt_parameters(request), account, region),))
 
 
 def plan_reencrypt_lookup(request: ReEncryptRequest, account: AccountId, region: Region) -> RequiredKeysLookup:
-    """Return the lookup for the ciphertext's key and the destination key."""
+    """Return which keys to load for ReEncrypt: the source key and the destination key."""
     source = plan_source_key_lookup(get_reencrypt_source_parameters(request), account, region)
     return RequiredKeysLookup(
         (source, KeyLookup(parse_key_reference(request.destination_key_id, account, region), "newest"))
@@ -177,8 +177,8 @@ def _decrypt_customer_or_service_data(
     """Decrypt like ``decrypt_ciphertext``, but also accept data that the storage service encrypted for the customer.
 
     This lets customers decrypt the data keys of their objects without the storage service. Only that service can create
-    such ciphertexts, and only Decrypt accepts them from customers. Otherwise a caller could re-encrypt a data key to
-    bind it to a different object.
+    such ciphertexts. ReEncrypt does not accept them from customers, because a caller could use it to bind a data key to
+    a different object.
     """
     try:
         return decrypt_ciphertext(context, source, key, "Decrypt")
@@ -225,7 +225,7 @@ def reencrypt(
 
 
 def _get_superseded_version(key: VerifiedKeyRecord, version: KeyVersion) -> tuple[tuple[KeyId, int], ...]:
-    """Return the key id and version number if the version is not the newest; otherwise an empty tuple."""
+    """Return ``((key ID, version number),)`` if ``version`` is older than the key's current version, else ``()``."""
     is_old = 0 < version.number < key.metadata.newest_version.number
     return ((key.metadata.key_id, version.number),) if is_old else ()
 
@@ -233,13 +233,13 @@ def _get_superseded_version(key: VerifiedKeyRecord, version: KeyVersion) -> tupl
 def decrypt_ciphertext(
     context: OperationContext, source: DecryptionParameters, key: VerifiedKeyRecord, operation: str
 ) -> tuple[KeyVersion, bytearray]:
-    """Return the key version that encrypted the source, and the plaintext in a buffer that the caller wipes.
+    """Decrypt a request's ciphertext, and return the key version that was used and the plaintext.
 
-    A dry run that ignores the ciphertext ends here.
+    The caller must wipe the plaintext buffer.
 
     Raises:
-        ServiceError: IncorrectKeyException for another key's ciphertext, InvalidCiphertextException if decryption fails
-            for any reason.
+        ServiceError: IncorrectKeyException for another key's ciphertext; InvalidCiphertextException if decryption fails
+            for any reason; DryRunOperationException for a dry run that ignores the ciphertext.
     """
     ciphertext = None if source.ignored else source.ciphertext
     blob = _decode_blob_for_key(key, source)
@@ -262,9 +262,10 @@ def decrypt_ciphertext(
 def _decode_blob_for_key(
     key: VerifiedKeyRecord, source: DecryptionParameters
 ) -> CiphertextBlob | KeyStoreCiphertextBlob | None:
-    """Return the decoded ciphertext; None if there is none, or it was encrypted to a public key.
+    """Decode a symmetric ciphertext blob, and check that it was encrypted under this key.
 
-    Raises IncorrectKeyException if the ciphertext belongs to another key, regardless of this key's usage.
+    Returns None if the request's ciphertext is missing or ignored, or if its algorithm is asymmetric. Raises
+    IncorrectKeyException if the blob belongs to another key. The key usage is not checked here.
     """
     if source.ignored or source.ciphertext is None or not _is_symmetric(source.algorithm):
         return None

@@ -33,7 +33,7 @@ class OldKeyAuthorizationRequest(Shape, frozen=True, kw_only=True):
 def plan_old_key_authorization_lookup(
     request: OldKeyAuthorizationRequest, account: AccountId, region: Region
 ) -> RequiredKeysLookup:
-    """Return the lookup for the ciphertext's key."""
+    """Return which key to load for ReKey's first permission check: the key under which the ciphertext was encrypted."""
     return RequiredKeysLookup((_plan_old_key_lookup(request, request.key_id, account, region),))
 
 
@@ -54,7 +54,7 @@ def get_old_key_conditions(inputs: conditions.ConditionInputs[OldKeyAuthorizatio
 
 
 def plan_rekey_lookup(request: extension.ReKeyRequest, account: AccountId, region: Region) -> OptionalKeysLookup:
-    """Return the lookup for the ciphertext's key, and for the new key if it exists."""
+    """Return which keys to load for ReKey: the source key, and the destination key if it exists."""
     old = _plan_old_key_lookup(request, request.old_key_id, account, region)
     named = dict.fromkeys((old.reference, parse_key_reference(expand_key_name(request.new_key_id), account, region)))
     return OptionalKeysLookup(tuple([KeyLookup(reference, "all") for reference in named]))  # both may name the same key
@@ -147,12 +147,13 @@ def _build_create_new_key_request(old: KeyMetadata, tags: list[shapes.Tag] | Non
 
 
 def _has_equal_protection(old: KeyMetadata, new: KeyMetadata | None) -> bool:
-    """Whether only principals who can already decrypt with the old key can decrypt with the new key.
+    """Whether everyone who can decrypt with the new key can already decrypt with the old key.
 
-    Policy statements about one specific ARN are not considered. ``new`` is None if the new key has yet to be created.
+    ``new`` is None if the new key has yet to be created. The comparison ignores policy statements that apply to only
+    one specific key ARN.
 
-    It is not enough that both keys are protected in the same way right now: an attacker could prepare such a key, and
-    keep access to it through an alias or a grant. So the new key must be one that ReKey created from the old key.
+    Another existing key qualifies only if ReKey created it from the old key. Identical settings are not enough: an
+    attacker could create a key with identical settings in advance, and keep access to it through an alias or a grant.
     """
     if new is not None and old.arn == new.arn:
         return True

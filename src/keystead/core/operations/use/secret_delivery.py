@@ -18,7 +18,11 @@ class SecretResponseFields(msgspec.Struct, frozen=True, gc=False):
         return () if self.plaintext is None else (self.plaintext,)
 
     def include_if_plaintext(self, member: str | None) -> str | None:
-        """Return ``member`` if the response has plaintext, and None if the secret goes to an attested recipient."""
+        """Return the value for a response field that must be left out if the request has a Recipient.
+
+        The result is None if the secret goes to an attested recipient, such as an enclave. Otherwise the argument is
+        returned unchanged.
+        """
         return None if self.plaintext is None else member
 
 

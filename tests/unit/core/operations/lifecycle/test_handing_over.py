@@ -135,7 +135,10 @@ def test_each_kind_of_suspension_has_its_own_secret(owner: Owner) -> None:
     with refused("KMSInvalidStateException"):
         owner.confirm(former)
     owner.call(SUSPEND_KEY_OPERATION, public_key=public_key())
-    with refused("ValidationException", "1 validation error detected: Specify exactly one of LockKey and PrivateKey"):
+    with refused(
+        "ValidationException",
+        "1 validation error detected: Specify either PrivateKey or LockKey (the decrypted Lock field), but not both",
+    ):
         owner.call(REINSTATE_KEY_OPERATION, sealed_key=former)
     for name in (HAND_OVER_KEY_OPERATION, CONFIRM_HANDOVER_OPERATION):
         with refused("KMSInvalidStateException"):

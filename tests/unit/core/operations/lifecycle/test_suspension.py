@@ -154,12 +154,15 @@ def test_the_owner_can_decrypt_the_lock_locally(service: SimulatedService, key_i
     lock_key = bytes(PrivateKey("RSA_3072", private_key()).decrypt("RSAES_OAEP_SHA_256", lock))
     for members in ({}, {"lock_key": lock_key, "private_key": private_key()}):
         with refused(
-            "ValidationException", "1 validation error detected: Specify exactly one of LockKey and PrivateKey"
+            "ValidationException",
+            "1 validation error detected: Specify either PrivateKey or LockKey (the decrypted Lock field), "
+            "but not both",
         ):
             service.call(REINSTATE_KEY_OPERATION, key_id=key_id, **members)
     with refused(
         "ValidationException",
-        "1 validation error detected: LockKey is not the result of decrypting the Lock that DescribeSuspension returns",
+        "1 validation error detected: LockKey is incorrect. "
+        "To get it, decrypt the Lock field of the DescribeSuspension response with your private key",
     ):
         service.call(REINSTATE_KEY_OPERATION, key_id=key_id, lock_key=bytes(32))
     assert service.call(REINSTATE_KEY_OPERATION, key_id=key_id, lock_key=lock_key).key_state == "Enabled"
