@@ -69,7 +69,7 @@ class EvaluationThrottle:
 
         Raises:
             ServiceError: ThrottlingException if the account is over its rate and the work needs more than
-                ``MAX_UNTHROTTLED_EVALUATION_STEPS``. Exceptions of ``work`` propagate.
+                ``MAX_STEPS_EXEMPT_FROM_RATE_LIMIT``. Exceptions of ``work`` propagate.
         """
         debt_ms = self._get_backlog_ms(account, now)
         budget = Budget(MAX_UNTHROTTLED_EVALUATION_STEPS) if debt_ms > MAX_BURST_MS else Budget()

@@ -45,12 +45,14 @@ class CompiledStatement(msgspec.Struct, frozen=True, gc=False):
     def match_request(
         self, request: EvaluationRequest, budget: Budget, above: PrincipalMatch = _PRINCIPAL_NOT_MATCHED
     ) -> PrincipalMatch:
-        """Match the statement against a request, and return how specifically its Principal names the caller.
+        """Match the statement against a request, and return how its Principal element names the caller.
 
-        Returns ``PrincipalMatch.NOT`` if the request does not match. The action must have been matched already.
-        Resource and conditions are tested only if the Principal matches more specifically than ``above``.
+        From least to most specific, a Principal names the caller by account, as one of a group (such as a role), or by
+        exact ARN. The result is ``PrincipalMatch.NOT`` (no match) if the resource or a condition does not match, or if
+        the Principal is no more specific than the level in the argument ``above``. The action must have been matched
+        already.
 
-        Raises ServiceError LimitExceededException if the budget is exhausted.
+        Raises ServiceError (LimitExceededException) if the budget is exhausted.
         """
         principal_match = self.match_principal(request.principal)
         if principal_match <= above or not self.covers_resource(request, budget):
@@ -86,9 +88,10 @@ class StatementSet:
         self._index: Final = index_statements
 
     def match(self, request: EvaluationRequest, budget: Budget, enough: PrincipalMatch) -> StatementMatch:
-        """Return the matching statement whose Principal matches the caller most specifically.
+        """Return the matching statement whose Principal names the caller most specifically.
 
-        Stops at the first statement that names the caller at least as directly as ``enough``.
+        An exact ARN, for example, is more specific than an account. The search stops early once a statement reaches the
+        level in the argument ``enough``.
 
         Raises:
             ServiceError: LimitExceededException if the budget is exhausted.
@@ -103,9 +106,10 @@ class StatementSet:
         return best
 
     def _may_match_caller_more_directly(self, caller: Principal, above: PrincipalMatch) -> bool:
-        """Whether an indexed statement's Principal matches the caller more specifically than ``above``.
+        """Whether any statement in the index names the caller more specifically than the best match so far.
 
-        If none does, evaluation does not have to read the condition keys of the index. That helps the decision cache,
+        The argument ``above`` is that best match. The index holds the statements that require a particular value of a
+        condition key. If this returns False, those condition keys need not be read. That helps the decision cache,
         because a cached decision depends only on the condition keys that were read.
         """
         return any(statement.match_principal(caller) > above for statement in self._indexed)

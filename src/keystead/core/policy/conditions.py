@@ -121,7 +121,7 @@ def _parse_value(key: str, value: object) -> str:
 
 
 def compile_condition(condition: Condition, *, variables: bool, allow: bool) -> ConditionTest:
-    """Compile a condition to a test. ``build_variable_guard`` describes how it treats missing and multiple values."""
+    """Compile a condition to a function that tests a request. See also ``handle_missing_or_multiple_values``."""
     key = fold_case(condition.key)
     if condition.operator == "Null":
         return _compile_null_test(key, condition.values)
@@ -140,7 +140,10 @@ class RequiredConditionValues(msgspec.Struct, frozen=True, gc=False):
 
 
 def find_required_value(conditions: Iterable[Condition]) -> RequiredConditionValues | None:
-    """Return the values that a StringEquals condition accepts, if it requires one of a few fixed values."""
+    """Find a StringEquals condition that accepts only a few constants, and return its condition key and values.
+
+    Returns None if there is no such condition.
+    """
     for condition in conditions:
         by_value = (
             condition.operator == "StringEquals" and condition.qualifier != "ForAllValues" and not condition.if_exists

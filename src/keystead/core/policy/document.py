@@ -109,8 +109,9 @@ def parse_policy(text: str | bytes, kind: PolicyKind = PolicyKind.KEY, budget: B
     """Parse a policy. The cost of compiling it (``core.policy.compiled``) is charged to ``budget`` here too.
 
     Raises:
-        ServiceError: LimitExceededException for more than 32,768 bytes; an error of ``Budget.spend`` for too many
-            values and wildcards; otherwise MalformedPolicyDocumentException.
+        ServiceError: MalformedPolicyDocumentException if the policy is invalid. LimitExceededException if it is longer
+            than 32,768 bytes. LimitExceededException or ThrottlingException if it has too many values and wildcards for
+            the budget.
     """
     checked_text = _check_size_and_characters(text)
     # An upper bound: a string has two quotes, and other values in a list have a comma each.
@@ -135,7 +136,10 @@ def parse_policy(text: str | bytes, kind: PolicyKind = PolicyKind.KEY, budget: B
 
 
 def check_statements(statements: Iterable[Statement], check: Callable[[Statement], None]) -> None:
-    """Call ``check`` for each statement of a policy, and name the statement in its MalformedPolicyDocumentException."""
+    """Call ``check`` for each statement of a policy.
+
+    If ``check`` raises MalformedPolicyDocumentException, the statement's number and Sid are added to the message.
+    """
     for number, statement in enumerate(statements, 1):
         with name_statement_in_errors(number, statement.sid):
             check(statement)

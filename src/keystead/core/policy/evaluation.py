@@ -69,7 +69,7 @@ def evaluate(
     resource is not a key. A request on a key is always denied if the key policy is missing.
 
     Raises:
-        ServiceError: an error of ``Budget.spend``, if the evaluation exceeds the budget.
+        ServiceError: LimitExceededException or ThrottlingException if the evaluation exceeds the budget.
     """
     budget = budget or Budget()
     if request.action in IDENTITY_ONLY_ACTIONS:
@@ -202,10 +202,10 @@ def _evaluate_key_access(
 
 
 def _is_storage_key_use(request: EvaluationRequest) -> bool:
-    """Whether the storage service is using the account's default key for objects on behalf of the caller.
+    """Whether the storage service is making this request for the caller, with the account's default S3 key.
 
-    By then, the caller's policies have already allowed the request for the object. On AWS, a bucket with the default
-    key needs no KMS permission either.
+    The storage service does so only after the caller's policies have allowed the S3 request itself. On AWS, too, a
+    bucket with the default key needs no KMS permission.
     """
     # These values are read as condition keys, so they become part of the module's cached decision. A direct request
     # from the caller has other values, and cannot reuse that decision.

@@ -69,7 +69,7 @@ class Grant(msgspec.Struct, frozen=True, gc=False, kw_only=True):
 
 
 def match_grantee(grant: Grant, caller: Principal) -> PrincipalMatch:
-    """Return how specifically the grant's grantee principal matches the caller."""
+    """Return whether the grantee is the caller itself, the caller's role, the caller's account, or none of these."""
     return parse_grant_principal(grant.grantee).match_caller(caller)
 
 
@@ -99,12 +99,16 @@ def permits_operation(
 
 
 def depends_on_request_parameters(grant: Grant, action: str) -> bool:
-    """Whether the result of ``permits_operation`` depends on the encryption context or the new grant."""
+    """Whether the request's parameters affect whether this grant allows the action.
+
+    That is the case if the grant constrains the encryption context. It is also the case for CreateGrant, where the
+    requested grant must be no broader than this one.
+    """
     return grant.constraint is not None or action == "kms:CreateGrant"
 
 
 def is_subset_of_grant(new_grant: NewGrant, grant: Grant) -> bool:
-    """Whether the new grant allows nothing that the existing one does not."""
+    """Whether everything that ``new_grant`` would allow is also allowed by ``grant``."""
     return new_grant.operations <= grant.operations and _is_constraint_at_least_as_strict(
         new_grant.constraint, grant.constraint
     )

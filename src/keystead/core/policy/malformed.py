@@ -41,7 +41,10 @@ def build_invalid_value_error(requirement: str, value: object) -> ServiceError:
 
 
 def quote_value(value: object) -> str:
-    """Return a value of a policy for an error message: scalars as JSON in ASCII, with long strings truncated."""
+    """Format a JSON value from a policy so that an error message can quote it.
+
+    Scalars are shown as ASCII JSON, truncated if they are long. Lists and objects are only described, as in "a list".
+    """
     if isinstance(value, list):
         return "a list" if value else "an empty list"
     if isinstance(value, dict | JsonObjectWithDuplicateKey):

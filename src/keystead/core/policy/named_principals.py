@@ -31,8 +31,8 @@ _PrincipalElement: TypeAlias = str | dict[str, str | list[str]] | None
 def rename_principals_in_policy(policy: str, rename: PrincipalRenamer) -> str:
     """Return the text of a valid key policy with its principals renamed and everything else unchanged.
 
-    A unique id that is written with a JSON escape is not renamed. ``replace_arns_by_ids`` writes ids that way if
-    translating them to ARNs would reveal the names of another account's principals.
+    Unique IDs that ``replace_arns_by_ids`` has marked as not to be translated are left as they are. Their ARNs would
+    reveal the names of another account's principals.
     """
 
     def rewrite(literal: str, name: str) -> str:
@@ -43,14 +43,16 @@ def rename_principals_in_policy(policy: str, rename: PrincipalRenamer) -> str:
 
 
 def replace_arns_by_ids(policy: str, kind: PolicyKind, existing: Mapping[str, str], author: str | None) -> str:
-    """Return the stored form of a valid new policy. ``existing`` maps its principals' ARNs to their unique ids.
+    """Return the stored form of a valid new policy, in which the ARNs of principals are replaced by unique IDs.
 
-    Responses translate the unique ids in a stored policy back to ARNs. An account could abuse that: it could put a
-    unique id from its audit events into a policy, and read the policy back to learn the name of another account's
-    principal. If the writing account (``author``) gives such a principal by id, the id is therefore marked with a JSON
-    escape and is never translated. ``author`` is None for an operator.
+    ``existing`` maps the ARNs to the IDs. ``author`` is the account that wrote the policy, or None for an operator.
 
-    Raises LimitExceededException if these escapes make the policy too long.
+    When a policy is read, the IDs are translated back to ARNs. An account could abuse this to learn the name of another
+    account's principal, by putting an ID from its audit events into a policy. IDs of other accounts that the author
+    wrote are therefore marked as not to be translated. The mark is a JSON escape sequence in place of the ID's first
+    letter, which does not change the value.
+
+    Raises LimitExceededException if these marks make the policy too long.
     """
     foreign_ids = {
         unique_id for arn, unique_id in existing.items() if arn != unique_id and arn.split(":")[4:5] != [author]

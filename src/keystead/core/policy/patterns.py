@@ -114,7 +114,7 @@ class _PatternPiece:
 
     @property
     def steps(self) -> int:
-        """The cost of comparing this part of the pattern at one position."""
+        """The CPU cost, in evaluation steps, of comparing this piece of the pattern with a string at one offset."""
         return 4 + len(self._runs)
 
     def matches_whole(self, text: str, budget: Budget) -> bool:

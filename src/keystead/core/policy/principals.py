@@ -134,7 +134,10 @@ class PrincipalSet(msgspec.Struct, frozen=True, gc=False):
 
     @property
     def identities(self) -> frozenset[str]:
-        """The principals that must exist: accounts by number, users, roles and sessions by ARN or unique id."""
+        """The listed principals whose existence must be checked.
+
+        Accounts appear as account IDs. Users, roles and sessions appear as ARNs or unique IDs.
+        """
         return self.accounts | {name for name in self.names if " " not in name}
 
     def match_caller(self, caller: Principal) -> PrincipalMatch:
@@ -187,7 +190,10 @@ def parse_grant_principal(text: str) -> PrincipalSet:
 
 
 def build_invalid_principals_error(value: object, problem: str) -> ServiceError:
-    """Return the error for an invalid principal. It contains AWS's wording, by which tools know to retry."""
+    """Return the error for an invalid principal; ``problem`` completes a sentence whose subject is ``value``.
+
+    The message starts with AWS's wording, because some tools recognize that wording and retry.
+    """
     return build_malformed_policy_error(
         f"Policy contains a statement with one or more invalid principals: {quote_value(value)} {problem}."
     )

@@ -128,17 +128,16 @@ def find_variables(texts: Iterable[str], *, variables: bool) -> tuple[Variable, 
 def build_variable_guard(
     used_variables: tuple[Variable, ...], key: str | None = None, *, negated: bool, allow: bool
 ) -> Callable[[ConditionTest], ConditionTest]:
-    """Return a decorator that stops missing or multiple values from bypassing a condition or resource test.
+    """Return a decorator that makes a condition or resource test safe when an input does not have exactly one value.
 
-    The test uses the variables ``used_variables`` and, if given, the condition key ``key``.
+    The inputs are the policy variables in ``used_variables`` and, if given, the condition key ``key``.
 
-    A policy value whose variable has no value matches nothing. A negated condition in an Allow statement would then
-    grant access, so the decorator makes such a condition false.
+    No value: a policy value that contains such a variable matches nothing, so a negated condition in an Allow statement
+    would grant access. The decorator makes that condition false instead.
 
-    Tags and encryption context keys that differ only in case share one condition key, which then has several values;
-    and a variable needs a single value of a multivalued key. An Allow statement must match for every one of these
-    values, and a Deny statement for any. So a caller cannot gain access by adding a second tag that differs only in
-    case.
+    Several values: this happens if tag keys or encryption context keys differ only in case, or if a variable refers to
+    a multivalued condition key. An Allow statement must then match for every value, and a Deny statement for any value.
+    So a caller cannot gain access by adding a second tag that differs only in case.
     """
     needed = used_variables if negated and allow else ()
     variables = dict.fromkeys(variable.key for variable in used_variables)

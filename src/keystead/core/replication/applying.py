@@ -44,10 +44,11 @@ def synchronize_versions(
     remote: shared.MultiRegionSharedProperties,
     material: Mapping[int, PlaintextMaterial],
 ) -> KeyVersionChanges:
-    """Return the changes that give a replica the key versions of its primary.
+    """Return the changes that bring a replica's key versions up to date with those of its primary key.
 
-    The material of a new version comes from the replication message, or from the replica's own pending version. Raises
-    RecordError if existing versions differ from the primary's, or the material does not match its id.
+    The material for a new version comes from the replication message, unless the replica has already stored it in
+    preparation for the rotation. Raises RecordError if existing versions differ from the primary's, or if material does
+    not match its ID.
     """
     metadata, pending = key.metadata, key.metadata.pending
     count = len(metadata.versions)
@@ -92,16 +93,16 @@ def _get_material_id(version: KeyVersion | shared.ReplicatedKeyVersion) -> bytes
 def build_replicated_version(
     vault: Vault, metadata: KeyMetadata, version: shared.ReplicatedKeyVersion, material: Mapping[int, PlaintextMaterial]
 ) -> tuple[KeyVersion, KeyTokenChange | None]:
-    """Build a key version and its key token from the material in a replication message.
+    """Build a key version from a replication message, and return it with its material encrypted for storage.
 
-    The token is None if the message has no material for the version, which must then be imported in this region. Raises
-    RecordError if the material does not match its id.
+    If the message has no material for the version, the second result is None, and the customer must import the material
+    in this region. Raises RecordError if the material does not match its ID.
     """
     found = material.get(version.number)
     if found is None:
         return _build_version_without_material(version, vault.newest_domain_key), None
     if found.id != version.material_id:
-        raise RecordError("the material of the replication message does not match its id")
+        raise RecordError("a replication message contains key material that does not match its key material ID")
     new = vault.seal_material(metadata, version.number, found)
     return build_key_version(new, version.created, version.kind), new.change
 
@@ -119,7 +120,10 @@ def _build_version_without_material(version: shared.ReplicatedKeyVersion, newest
 
 
 def has_pending_replication(metadata: KeyMetadata) -> bool:
-    """Whether the key awaits a region's acknowledgement, or must finish a step that was waiting for one."""
+    """Whether the key is waiting for another region's acknowledgement, or can now finish a postponed change.
+
+    Postponed changes include a rotation or a deletion that had to wait for the replicas.
+    """
     return metadata.multi_region is not None and (
         bool(metadata.multi_region.unacknowledged) or _has_postponed_change(metadata)
     )
@@ -128,9 +132,12 @@ def has_pending_replication(metadata: KeyMetadata) -> bool:
 def build_change_after_acknowledgement(vault: Vault, key: VerifiedKeyRecord, now: int) -> KeyTransaction | None:
     """Return the change that a primary key had postponed until other regions responded, or None.
 
-    There are three cases. After its last replica is deleted, a key that was waiting for that gets its deletion date.
-    Once every region has the pending material, it becomes the newest version. And if the primary key was deleted before
-    it learned that it has a replica, that replica becomes the primary.
+    There are three cases:
+
+    - The key is in the state PendingReplicaDeletion, and its last replica has been deleted. The key gets a deletion
+      date.
+    - Every region has received the material for a rotation. That material becomes the newest key version.
+    - The primary key was deleted before it learned that it has a replica. That replica becomes the primary.
     """
     metadata = key.metadata
     if not _has_postponed_change(metadata):
@@ -149,10 +156,10 @@ def build_change_after_acknowledgement(vault: Vault, key: VerifiedKeyRecord, now
 def stop_awaiting_primary(
     vault: Vault, key: VerifiedKeyRecord, is_excluded: Callable[[Region], bool]
 ) -> KeyTransaction | None:
-    """Return the change that stops a deleted replica waiting for its primary's acknowledgement, or None.
+    """Return the change after which a deleted replica no longer waits for its primary to acknowledge the deletion.
 
     This applies when the module's configuration no longer lists a trusted domain for the primary's region, so that no
-    acknowledgement can arrive.
+    acknowledgement can arrive. In any other case, the result is None.
     """
     related, primary_region = key.metadata.multi_region, shared.get_primary_to_notify_of_deletion(key.metadata)
     if related is None or related.sent_until or primary_region is None or not is_excluded(primary_region):
@@ -165,9 +172,10 @@ def stop_awaiting_primary(
 def apply_replication_message(
     vault: Vault, key: VerifiedKeyRecord, message: MessageContents, material: Mapping[int, PlaintextMaterial], now: int
 ) -> KeyTransaction | None:
-    """Return the change that a verified message makes to this key, or None. ``material`` is by version number.
+    """Return the change that a verified replication message makes to this key, or None.
 
-    Raises RecordError if the message contradicts the key.
+    ``material`` maps version numbers to the key material from the message. Raises RecordError if the message is for a
+    different key, or if its key versions differ from this key's.
     """
     related = key.metadata.multi_region
     # Stops a front end from applying a genuine message to a different key, or to one with different signers.
@@ -230,7 +238,10 @@ def _promote_first_replica(here: Region, related: MultiRegionState) -> MultiRegi
 def _apply_acknowledgement(
     metadata: KeyMetadata, related: MultiRegionState, message: MessageContents
 ) -> MultiRegionState:
-    """Return the multi-Region state, updated with another region's acknowledgement or report."""
+    """Return the key's multi-Region state, updated from a message that brings no newer properties from the primary.
+
+    Such a message can acknowledge an update, announce a new replica, or report a deleted key or missing key material.
+    """
     sender, edition = message.sender.region, message.shared.edition
     updated = related
     # Only the primary increments the revision number (edition). If it receives a higher one, it was rolled back, and
@@ -267,10 +278,11 @@ def _apply_acknowledgement(
 
 
 def _is_replica_ahead(related: MultiRegionState, message: MessageContents) -> bool:
-    """Whether a deleted replica has a newer revision of the shared properties than its primary.
+    """Whether a deleted replica knows a newer revision of the replicated properties than its primary key does.
 
-    This also counts as true if the revision numbers (editions) are equal but that revision does not list the replica.
-    It happens if the primary was restored from an older backup, or if the replica lost the primary's acknowledgement.
+    The result is also True if both have the same revision number, but the replica is not listed in that revision.
+    Either situation can arise if the primary was restored from an older backup, or if the replica lost the primary's
+    acknowledgement.
     """
     edition, sender = message.shared.edition, message.sender.region
     is_listed = sender in {*related.replicas, *related.offered, *message.shared.former}
@@ -278,16 +290,17 @@ def _is_replica_ahead(related: MultiRegionState, message: MessageContents) -> bo
 
 
 def _reports_missing_material(metadata: KeyMetadata, message: MessageContents) -> bool:
-    """Whether a replica reports to its primary that it lacks the pending material."""
+    """Whether the message tells a primary key that a replica still lacks the material for the next rotation."""
     return not (metadata.is_replica or metadata.pending is None or message.shared.pending or message.ended)
 
 
 def _remove_region_of_deleted_key(
     metadata: KeyMetadata, related: MultiRegionState, message: MessageContents
 ) -> MultiRegionState:
-    """Return the multi-Region state after the sender's key has been deleted.
+    """Return the local key's multi-Region state after another region has reported the deletion of its copy.
 
-    If the sender was about to become the primary and had not acknowledged that, this key remains the primary.
+    If the deleted key was about to become the primary but had not acknowledged that yet, the local key stays the
+    primary.
     """
     ended = message.sender.region
     stays_primary = ended == related.primary and message.shared.primary == metadata.region
@@ -326,11 +339,11 @@ def _update_replica_from_primary(
     message: MessageContents,
     material: Mapping[int, PlaintextMaterial],
 ) -> KeyTransaction | None:
-    """Return the change that updates a replica to its primary's shared properties, or None if nothing changes.
+    """Return the change that copies the primary key's properties to a replica, or None if nothing changes.
 
-    If the sender is no longer the primary or was deleted, the replica learns from it only which key is the new primary.
-    The replica then stores a revision number (edition) lower than the message's, so that the new primary will send it
-    the other properties together with the key material.
+    The message may come from a key that was deleted or is no longer the primary. The replica then takes from the
+    message only which region is the new primary. It also stores a lower revision number than the message has, so that
+    the new primary will send the other properties together with the key material.
     """
     metadata, remote, sender = key.metadata, message.shared, message.sender.region
     is_known = metadata.region in (remote.former if metadata.shredded else remote.regions)

@@ -155,9 +155,13 @@ def verify_message(
 
 
 def decrypt_material(message: ReplicationMessage, member: ModuleId, key: RecipientKey) -> tuple[Secret, ...]:
-    """Decrypt the material for this member; empty if the message carries no key material.
+    """Decrypt the copy of the key material that a replication message carries for this security module.
 
-    Raises SealError, FormatError, or NotAMember if the material is encrypted only to other members.
+    The result is empty if the message carries no key material.
+
+    Raises:
+        NotAMember: the message has no copy for this module.
+        SealError, FormatError: the copy cannot be decrypted, or is malformed.
     """
     if not message.packages:
         return ()
@@ -231,26 +235,28 @@ class ReplicationMessenger(Protocol):
     """Writes and verifies replication messages as a member of the domain."""
 
     def write_message(self, key: VerifiedKeyRecord, to: Region, about: AuthorizedRequest | None = None) -> bytes:
-        """Return a message with this key's shared properties, and its material if the region has a replica.
+        """Return a message for the region ``to`` with the properties that this key shares with its replicas.
+
+        The message also carries the key material if a replica in that region needs it.
 
         Raises:
-            NotPinned: the module's configuration lacks the region.
+            NotPinned: the module's configuration lists no trusted domain for that region.
             RecordError: the record is incomplete.
             ServiceError: UnsupportedOperationException for a new replica in a region with weaker module requirements.
         """
 
     def read_contents(self, message: bytes, region: Region) -> MessageContents:
-        """Verify a message to this region, without decrypting its material.
+        """Verify a replication message that ``region`` has received, without decrypting any key material in it.
 
         Raises:
-            NotPinned: the module's configuration lacks the sender's region.
+            NotPinned: the module's configuration lists no trusted domain for the sending region.
             FormatError, WrongDomain, NotAMember, SignatureError: the message is not authentic.
         """
 
     def read_message(self, message: bytes, region: Region) -> VerifiedMessage:
-        """Verify and decrypt a message to this region.
+        """Verify a replication message that ``region`` has received, and decrypt the key material in it.
 
-        Raises the errors of ``read_contents``, and:
-            FormatError, NotAMember, SealError: the material is not for this module.
-            ServiceError: ThrottlingException if it has an RSA key, and the rate limit for validating those is exceeded.
+        Raises the same errors as ``read_contents``. Also raises FormatError, NotAMember or SealError if this module
+        cannot decrypt the key material. If the material is an RSA key and the rate limit for validating RSA keys is
+        exceeded, raises ServiceError (ThrottlingException).
         """

@@ -48,10 +48,10 @@ class MultiRegionSharedProperties(msgspec.Struct, frozen=True, array_like=True, 
 
 
 def get_shared_properties(metadata: KeyMetadata) -> MultiRegionSharedProperties | None:
-    """Return the shared properties as this key knows them; None for a single-Region key.
+    """Return this region's copy of the properties that all replicas of a key share; None for a single-Region key.
 
-    A replica lists pending material only if it has that material, so that the primary does not start to encrypt with it
-    too early.
+    A replica lists the version for the next rotation only if it has that version's material. This keeps the primary
+    from encrypting with the new material too early.
     """
     related = metadata.multi_region
     if related is None:
@@ -75,12 +75,14 @@ def get_shared_properties(metadata: KeyMetadata) -> MultiRegionSharedProperties 
 
 
 def mark_for_replication(before: KeyMetadata, after: KeyMetadata) -> KeyMetadata:
-    """Return ``after``, updated to list the regions that must be sent this change and acknowledge it.
+    """Return the new metadata (``after``), extended by the regions that must receive and acknowledge this change.
 
-    Every change of a key passes through this function, so operations need not know which properties are shared. If the
-    primary (or the key that was the primary until this change) changes a shared property, the revision number (edition)
-    is incremented and all regions are listed. A replica lists only its primary, and only when it is deleted or loses
-    pending material.
+    Every change of a key passes through this function, so operations need not know which properties are replicated.
+
+    - If the primary changes a replicated property, the revision number is incremented and all regions are notified. The
+      same holds for a key that was the primary until this change.
+    - A replica notifies only its primary, and only if the replica is deleted or its material for the next rotation is
+      removed.
     """
     related = after.multi_region
     if related is None or before.multi_region is None:
@@ -105,7 +107,7 @@ def mark_for_replication(before: KeyMetadata, after: KeyMetadata) -> KeyMetadata
 
 
 def is_pending_material_missing(metadata: KeyMetadata) -> bool:
-    """Whether a related key, or this one, may still lack the pending material."""
+    """Whether any region, including this one, may still lack the material for a multi-Region key's next rotation."""
     if metadata.pending is None or metadata.multi_region is None:
         return False
     return bool(metadata.multi_region.unacknowledged) or not metadata.pending.has_material
@@ -134,7 +136,7 @@ def lacks_versions(versions: Versions, reference: Versions) -> bool:
 
 
 def have_same_versions(ours: Versions, theirs: Versions) -> bool:
-    """Whether two related keys have the same versions."""
+    """Whether two copies of a multi-Region key have the same key material, version by version."""
     return [version.material_id for version in ours] == [version.material_id for version in theirs]
 
 
