@@ -62,10 +62,12 @@ class AdmissionController:
     def admit(
         self, operation: Operation, body: bytes, authenticated: AuthenticatedRequest, digest: bytes = b""
     ) -> AdmittedRequest:
-        """Decode a request and count it against its quota, even if it fails later.
+        """Decode a request, and count it against its quota.
+
+        An admitted request stays counted even if it fails later. A request that is rejected here is not counted.
 
         Raises:
-            ServiceError: the body is invalid, or the quota is exceeded (ThrottlingException). Neither case is counted.
+            ServiceError: the body is invalid, or the quota is exceeded (ThrottlingException).
         """
         request = decode_request(operation.name, body)
         if operation.takes_default_key:
@@ -85,6 +87,6 @@ class AdmissionController:
         return is_counted or not creates_key or self._consume_quota(admitted.authenticated, CREATE_KEY_QUOTA)
 
     def _consume_quota(self, authenticated: AuthenticatedRequest, quota: str, size: int = 1) -> bool:
-        """Count a request as ``size`` requests, or return False without counting it if that exceeds the quota."""
+        """Use up ``size`` units of a quota and return True, or use none and return False if too few are left."""
         quota_key = (authenticated.account, authenticated.region, quota)
         return self._counts.try_consume(quota_key, self._clock.monotonic(), self._rates[quota] / size)

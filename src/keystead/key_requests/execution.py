@@ -53,7 +53,6 @@ ACCESS_REVOKING_OPERATIONS: Final = frozenset({"DisableKey", "RetireGrant", "Rev
 """Operations that only remove access, and are therefore allowed even after the database has lost changes."""
 _CONFLICT_DELAY_STEP_SECONDS: Final = 0.004
 """Each conflicting attempt adds this much to the maximum delay before the next one."""
-_DISTINCT_VALUES_PER_BYTE: Final = 256
 
 
 class KeyStoreRelay:
@@ -65,7 +64,7 @@ class KeyStoreRelay:
         self._key_stores = key_stores
 
         self.submit = modules.submit
-        """Sends a request to a module and returns the outcome. If it needs a key store, call ``relay_until_done``."""
+        """Sends a request to a module, and returns the outcome. See also ``relay_requests_to_key_store``."""
         self.announce = modules.announce
 
     async def relay_until_done(self, item: WorkItem, voucher: bytes, outcome: WorkItemResult) -> WorkItemResult:
@@ -136,9 +135,10 @@ class RequestExecutor:
         """Writes of last-use times that timed out and are still running. No new one starts until they finish."""
 
     def wrap_dependencies(self, wrap: Callable[[Any], Any]) -> "RequestExecutor":
-        """Return a copy of this executor with ``wrap`` applied to its locator, modules and writer.
+        """Return a copy of this executor in which the function ``wrap`` has been applied to three dependencies.
 
-        The copy shares the counts of waiting requests with the original.
+        They are the objects that load key records, call the security modules and write to the database. The copy shares
+        the counts of waiting requests with the original.
         """
         records, modules, writer = map(wrap, (self._records, self._modules, self._writer))
         return RequestExecutor(
@@ -146,20 +146,22 @@ class RequestExecutor:
         )
 
     async def execute(self, admitted: AdmittedRequest, done: int = 0) -> ExecutedRequest:
-        """Return the outcome of a request once its changes are durable.
+        """Execute a request, and return its outcome once its changes are durable.
 
-        For a batch operation, return the results of the whole batch if ``done`` is 0. Otherwise skip the first ``done``
-        entries, and return as many of the rest as a module executes in one call.
+        ``done`` is the number of entries of a batch that have already been executed. If it is 0, the whole batch is
+        executed. Otherwise only as many of the remaining entries are executed as a module handles in one call.
 
-        A module computes a key's next state from the record sent with the request. If the stored record has changed
-        since, the change is not written, and the request is retried with the stored record. It is also retried if a
-        stale cached record may have caused a rejection, or after confirming that new key material is durable.
+        The request is retried with freshly read key records:
+
+        - if a record was changed concurrently, in which case the module's change is not written;
+        - if a stale cached record may have caused a rejection;
+        - after confirming that new key material is durable.
 
         Raises:
-            ServiceError: any that ``RecordLocator.locate`` raises; AlreadyExistsException if a name is taken;
-                LimitExceededException if the account has too many keys; ThrottlingException if the change keeps
+            ServiceError: a key identifier is malformed, or the key does not exist. AlreadyExistsException if a name is
+                taken. LimitExceededException if the account has too many keys. ThrottlingException if the change keeps
                 conflicting with others, the account creates keys too fast, or no module is ready in time.
-            RepositoryError, RecordError: from ``RecordLocator.locate`` and ``KeyWriter.apply``.
+            RepositoryError, RecordError: a key record cannot be read or written.
             PeerUnavailable: no module responded.
         """
         voucher = admitted.authenticated.voucher
@@ -237,7 +239,10 @@ class RequestExecutor:
                 del self._waiting[account]
 
     async def _write(self, admitted: AdmittedRequest, change: KeyTransaction) -> bool:
-        """Write a change, and return False if the request must be retried. A failed last-use write is ignored."""
+        """Write a change to the database, and return False if the request must be retried.
+
+        If the change only updates a key's last-used time, a failure is ignored.
+        """
         await ensure_task()
         if admitted.operation.mutates:
             # If the CreateKey quota is exceeded, retry the request: by then another request may have created the key
@@ -295,9 +300,7 @@ class RequestExecutor:
 
     async def _back_off(self, attempt: int) -> None:
         """Wait for a random time that grows with each attempt, so that colliding requests do not collide again."""
-        await asyncio.sleep(
-            _CONFLICT_DELAY_STEP_SECONDS * (attempt + 1) * self._randomness.token(1)[0] / _DISTINCT_VALUES_PER_BYTE
-        )
+        await asyncio.sleep(_CONFLICT_DELAY_STEP_SECONDS * (attempt + 1) * self._randomness.token(1)[0] / 256)
 
 
 def _build_item_for_remaining_entries(located: RequestWithKeyRecords, done: int) -> WorkItem:
@@ -306,9 +309,10 @@ def _build_item_for_remaining_entries(located: RequestWithKeyRecords, done: int)
 
 
 def _is_outcome_final(outcome: WorkItemResult, located: RequestWithKeyRecords) -> bool:
-    """Whether a module's response that changes nothing can go to the client, or the request must be retried.
+    """Return True if a module's response can be sent to the client, and False if the request must be retried.
 
-    A retry is needed if a stale record may have caused the error.
+    This is called only for responses that contain no change to write. A retry is needed if a stale key record may have
+    caused an error.
     """
     if outcome.replication_message or outcome.code == BATCH_UNFINISHED_CODE:
         return True

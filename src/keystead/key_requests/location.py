@@ -49,7 +49,10 @@ class RecordLocator:
         self._cache = cache
 
     def locate_cached(self, admitted: AdmittedRequest) -> RequestWithKeyRecords | None:
-        """Return the request with cached records, or None on a cache miss; raises ServiceError like ``locate``."""
+        """Look up a request's key records in the cache, and return them bundled with the request.
+
+        Returns None on a cache miss. Raises ServiceError if a key identifier is malformed.
+        """
         lookup = _plan_lookup(admitted)
         if not isinstance(lookup, RequiredKeysLookup | OptionalKeysLookup) or getattr(
             admitted.request, "grant_tokens", None
@@ -157,7 +160,11 @@ class RecordLocator:
 
 
 async def search_keys(reader: KeyReader, page: SearchPage) -> tuple[tuple[KeyRecord, ...], tuple[str, ...]]:
-    """Return the records that may match, and the last key ID examined unless the search reached the end."""
+    """Scan an account's keys, and return the records that may contain the search words.
+
+    The second result holds the ID of the last key that was scanned, so that the search can continue there. It is empty
+    if all keys have been scanned.
+    """
     found: list[KeyRecord] = []
     size, last_key_id = 0, page.after
     for _ in range(_MAX_SEARCH_PAGES):

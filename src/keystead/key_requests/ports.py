@@ -15,10 +15,11 @@ class SecurityModules(Protocol):
     """The security modules of one region."""
 
     def submit(self, item: WorkItem, voucher: bytes, digest: bytes = b"") -> Awaitable[WorkItemResult]:
-        """Have a module execute this request, and return the outcome; raises PeerUnavailable.
+        """Have a security module execute this request, and return the outcome; raises PeerUnavailable.
 
-        ``voucher`` is the authentication service's session token, with which the module verifies the request.
-        ``digest`` is the SHA-256 of the request's body, if the caller has already computed it.
+        ``voucher`` is an encrypted key from the authentication service. The module uses that key to verify that the
+        request has been authenticated. ``digest`` is the SHA-256 of the request's body, if the caller has already
+        computed it.
         """
 
     def announce(self, heads: Sequence[bytes]) -> None:

@@ -52,7 +52,10 @@ class KeyStoreKeyStateReporter:
         self._report = report
 
     async def run(self) -> None:
-        """Report keys until cancelled; log a repeated failure once."""
+        """Keep telling the key store service which of its KMS keys still exist, until cancelled.
+
+        A failure that repeats is logged only once.
+        """
         bindings: tuple[KeyBinding, ...] = ()
         failure = ""
         while True:
@@ -66,9 +69,10 @@ class KeyStoreKeyStateReporter:
                     self._report(failure)
 
     async def report_page(self, bindings: tuple[KeyBinding, ...]) -> tuple[KeyBinding, ...]:
-        """Send the states of these KMS keys to the key store service, and return the keys that it asks about next.
+        """Tell the key store service whether these KMS keys still exist.
 
-        Raises RepositoryUnavailable, PeerUnavailable, FormatError, or a module's Refusal.
+        Returns the next page of keys whose state the service wants to know. Raises RepositoryUnavailable,
+        PeerUnavailable, FormatError, or the Refusal that a security module reports.
         """
         call = ReportBoundKeys(tuple([(binding, await self._read_metadata_record(binding)) for binding in bindings]))
         request = expect_response(KeyStoreKeyStatesResponse, await self._modules.control(call)).request

@@ -54,9 +54,10 @@ class ClockMonitor:
         return self._hosts
 
     def collect_samples(self) -> Iterator[metrics.Sample]:
-        """Yield metric samples: the other hosts' clock offsets, readiness and certificate expiry times.
+        """Yield metric samples for each other host's clock offset, readiness and certificate expiry time.
 
-        The database's clock offset is included too. Each offset is the smallest that the measurement allows.
+        The database's clock offset is included too. Network latency makes a measured offset a range. The value closest
+        to zero is reported, so that latency is not mistaken for clock skew.
         """
         for name, host in self._hosts.items():
             if host is not None:
@@ -110,7 +111,10 @@ class ClockMonitor:
         return estimate_offset(sent_at_ms, ceil((self._clock.monotonic() - started) * 1000), remote_time_ms)
 
     async def _signal_readiness(self, *, is_ready: bool) -> None:
-        """Keep a connection to this host's link service open for as long as this front end can serve requests."""
+        """Signal whether this front end can serve requests, by opening or closing a connection.
+
+        The connection goes to the local link service, which reports this host's status to the other hosts.
+        """
         if not is_ready:
             self._readiness_connection.close()
         elif self._own_link and self._readiness_connection.channel is None:
@@ -125,14 +129,14 @@ class _ReadinessConnection(ChannelHandler):
         self.channel: Channel | None = None
 
     def on_channel_open(self, channel: Channel) -> None:
-        """Store the channel."""
+        """Keep a reference to the newly opened connection, so that it can be used and closed later."""
         self.channel = channel
 
     def on_channel_message(self, message: Buffer) -> None:
         """Ignore the message; the link service sends none."""
 
     def on_channel_close(self) -> None:
-        """Drop the channel; the next round reconnects."""
+        """Forget the closed connection. ``ClockMonitor`` reconnects after its next clock comparison."""
         self.channel = None
 
     def close(self) -> None:

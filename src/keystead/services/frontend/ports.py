@@ -12,9 +12,10 @@ class Authenticator(Protocol):
     """The authentication service."""
 
     def authenticate(self, request: AuthenticationRequest) -> Awaitable[AuthenticatedRequest]:
-        """Return the caller's identity, with the authentication service's proof of it for the modules.
+        """Authenticate a request, and return the caller's identity.
 
-        Raises the ServiceError for the client, or PeerUnavailable.
+        The result includes a proof of the authentication, which the security modules verify. Raises ServiceError if the
+        request is rejected, and PeerUnavailable if the authentication service cannot be reached.
         """
 
 

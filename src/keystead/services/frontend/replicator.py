@@ -74,16 +74,17 @@ class Replicator:
         self._has_due = asyncio.Event()
 
     def schedule(self, change: KeyTransaction) -> None:
-        """Schedule the replication of the keys in a stored change."""
+        """Queue for replication every multi-Region key that a committed transaction has changed."""
         for key in change.keys:
             if key.key_id.startswith(MULTI_REGION_PREFIX):
                 self._schedule_key(key.key_id)
 
     async def schedule_and_wait(self, change: KeyTransaction) -> None:
-        """Schedule like ``schedule``, and wait briefly for the first attempt to replicate any new replica.
+        """Queue the changed multi-Region keys for replication, and wait briefly if one of them is a new replica.
 
-        A client that creates a replica and then describes the primary key therefore sees the replica, provided that the
-        regions can reach each other within REPLICA_WAIT_TIMEOUT_SECONDS.
+        The wait ends after the first replication attempt. A client that creates a replica and then describes the
+        primary key therefore sees the replica, provided that the regions can reach each other within
+        REPLICA_WAIT_TIMEOUT_SECONDS.
         """
         self.schedule(change)
         for key in change.keys:
@@ -102,7 +103,7 @@ class Replicator:
                     await asyncio.sleep(RETRY_INTERVAL_SECONDS)
 
     async def replicate_scheduled_keys(self) -> bool:
-        """Replicate all scheduled keys. Keys that fail are scheduled again; return False if there are any."""
+        """Replicate all queued keys, and return True if none failed. Keys that fail are queued again."""
         due, self._due = self._due, {}
         self._has_due.clear()
         failed = [key_id for key_id in due if not await self._replicate(key_id)]
@@ -113,13 +114,16 @@ class Replicator:
         return not failed
 
     async def schedule_pending_keys(self) -> bool:
-        """Schedule every key that has unreplicated changes; return False if a region could not be polled."""
+        """Queue every key that has unreplicated changes; return False if a region could not be polled."""
         return None not in [
             await self._try_step(self._schedule_pending_in_region(access)) for access in self._regions.values()
         ]
 
     async def _schedule_pending_in_region(self, access: RegionResources) -> bool:
-        """Schedule replication for the keys that a region's repository marks as pending, if a module confirms it."""
+        """Queue the keys of one region that have unreplicated changes.
+
+        The database flags the candidates, and a security module checks which of them really need replication.
+        """
         after = KeyId("")
         while page := await access.reader.list_metadata_pending_replication(after, PAGE_SIZE):
             after = page[-1][0]
@@ -149,7 +153,7 @@ class Replicator:
         self._has_due.set()
 
     async def _replicate(self, key_id: KeyId) -> bool:
-        """Replicate a key until nothing changes; return False if a step failed."""
+        """Exchange messages about a key until no region's copy changes; return False if an exchange failed."""
         awaited = self._attempt_events.pop(key_id, None)
         try:
             for _ in range(MAX_REPLICATION_ROUNDS):
@@ -164,9 +168,10 @@ class Replicator:
                 awaited.set()
 
     async def _replicate_from(self, region: Region, key_id: KeyId) -> list[bool | None]:
-        """Replicate a region's key to the others; return for each step whether a key changed, None if it failed.
+        """Replicate one region's copy of a key to the other regions.
 
-        A region that is down does not hold up the others.
+        Returns one result per step: True if the step changed a key, False if it did not, and None if it failed. A
+        region that is down does not hold up the others.
         """
         written = await self._try_step(self._write_messages(region, key_id))
         if written is None:
@@ -186,9 +191,10 @@ class Replicator:
             return None
 
     async def _write_messages(self, region: Region, key_id: KeyId) -> messages.WriteReplicationResponse:
-        """Get a key's replication messages from a security module in the region.
+        """Ask a security module in the region for the replication messages to send about a key.
 
-        If the key must first be changed locally, the module returns that change instead, and this stores it.
+        If the key must first be changed locally, the module returns that change instead. The change is then written to
+        the database.
         """
         access = self._regions[region]
         record = await access.reader.get_durable_record(key_id)
@@ -204,7 +210,7 @@ class Replicator:
     async def _exchange_messages(
         self, key_id: KeyId, replication_message: bytes, sender: Region, recipient: Region
     ) -> bool:
-        """Deliver a message and the replies to it; return whether a key changed."""
+        """Deliver a replication message, then carry replies back and forth; return whether any key was changed."""
         changed = False
         for _ in range(MAX_REPLICATION_ROUNDS):
             access = self._regions.get(recipient)

@@ -58,7 +58,10 @@ class KeyStoreManager:
         return encode_response_body(await self._operations[signed.operation](signed, request))
 
     def fail_interrupted_connections(self) -> None:
-        """Mark connection attempts that a restart interrupted as failed."""
+        """Set every key store that is in the state CONNECTING to FAILED.
+
+        This is called at startup, because the restart has interrupted those connection attempts.
+        """
         for store in list(self._registry.stores.values()):
             if store.state == "CONNECTING":
                 self._registry.put(store.apply_event(KeyStoreEvent.FAILED, "INTERNAL_ERROR"))
@@ -128,7 +131,10 @@ class KeyStoreManager:
             await get_backend(self._backends, store).disconnect(store)
 
     async def _check_proxy(self, store: KeyStore, signed: KeyStoreRequest) -> None:
-        """Check that the proxy of an external key store responds. Clusters are checked only when connecting."""
+        """Check that the proxy of an external key store responds.
+
+        Does nothing for a CloudHSM key store, which is not contacted until ConnectCustomKeyStore.
+        """
         if store.type == EXTERNAL_STORE_TYPE:
             try:
                 await get_backend(self._backends, store).connect(store, signed)

@@ -97,7 +97,10 @@ class HsmBackend(KeyStoreBackend):
         await self._run_with_timeout(store, log_out)
 
     async def provision_key(self, store: KeyStore, request: KeyStoreRequest) -> str:
-        """Generate a key in the token, named after the customer's key id, unless it exists."""
+        """Generate the backing key for a KMS key in the HSM, and return its name, which is the KMS key's ID.
+
+        If the HSM already has a key with that name, no new key is generated.
+        """
         name = request.resource.rpartition("/")[2]
 
         def generate_if_missing(session: Session) -> None:
@@ -118,7 +121,7 @@ class HsmBackend(KeyStoreBackend):
         return name
 
     async def encrypt(self, store: KeyStore, request: KeyStoreRequest) -> bytes:
-        """Encrypt in the token, with the customer's key ARN as additional authenticated data."""
+        """Encrypt the request's content in the HSM, with the KMS key's ARN as additional authenticated data."""
 
         def encrypt(session: Session) -> bytes:
             return self._encrypt_in_session(session, store, request, request.content).encode()
@@ -126,7 +129,10 @@ class HsmBackend(KeyStoreBackend):
         return await self._run_in_session(store, encrypt)
 
     async def decrypt(self, store: KeyStore, request: KeyStoreRequest) -> bytes:
-        """Decrypt in the token; raises InvalidCiphertextException only if the ciphertext is at fault."""
+        """Decrypt the request's content in the HSM.
+
+        Raises InvalidCiphertextException only if the ciphertext is at fault, and not if the HSM is.
+        """
         try:
             parts = KeyStoreEncryptionLayer.decode(request.content)
         except FormatError:
@@ -138,7 +144,7 @@ class HsmBackend(KeyStoreBackend):
         )
 
     async def destroy(self, store: KeyStore, key: str) -> None:
-        """Destroy the key that has this name as both label and ID, as ``provision_key`` sets them."""
+        """Destroy the HSM key whose PKCS #11 label and ID both equal ``key``. Does nothing if there is no such key."""
 
         def destroy(session: Session) -> None:
             with suppress(exceptions.NoSuchKey):
@@ -147,7 +153,7 @@ class HsmBackend(KeyStoreBackend):
         await self._run_in_session(store, destroy)
 
     async def generate_random(self, store: KeyStore, size: int) -> bytes:
-        """Generate random bytes in the token."""
+        """Generate random bytes in the HSM."""
         return await self._run_in_session(store, lambda session: bytes(session.generate_random(size * 8)))
 
     def _encrypt_in_session(
@@ -190,7 +196,10 @@ class HsmBackend(KeyStoreBackend):
             raise _make_invalid_ciphertext_error() from None
 
     async def _run_in_session(self, store: KeyStore, work: Callable[[Session], T]) -> T:
-        """Run ``work`` in the session, and retry once in a new session if it was lost; raises KeyStoreError."""
+        """Run ``work`` in the key store's PKCS #11 session; raises KeyStoreError.
+
+        If the session has been lost, this opens a new one and retries once.
+        """
 
         def run(cluster: ClusterConfig) -> T:
             try:
@@ -230,7 +239,7 @@ class HsmBackend(KeyStoreBackend):
             pkcs11.lib(library).finalize()
 
     async def _run_with_timeout(self, store: KeyStore, work: Callable[[ClusterConfig], T]) -> T:
-        """Run ``work`` in the library's thread; raises KeyStoreError for its errors, and after a timeout."""
+        """Run ``work`` in the PKCS #11 library's thread; raises KeyStoreError after a PKCS #11 error or a timeout."""
         cluster = self._clusters.get(store.cluster)
         if cluster is None:
             raise KeyStoreError(KeyStoreFailure.NO_TOKEN)

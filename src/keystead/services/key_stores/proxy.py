@@ -119,7 +119,7 @@ class XksBackend(KeyStoreBackend):
         ).encode()
 
     async def decrypt(self, store: KeyStore, request: KeyStoreRequest) -> bytes:
-        """Decrypt; raises InvalidCiphertextException for a malformed outer layer."""
+        """Have the external key store decrypt a ciphertext; raises InvalidCiphertextException if it is malformed."""
         try:
             parts = KeyStoreEncryptionLayer.decode(request.content)
         except FormatError:
@@ -137,11 +137,11 @@ class XksBackend(KeyStoreBackend):
         ).plaintext
 
     async def destroy(self, _store: KeyStore, _key: str) -> None:
-        """Raise KeyStoreError: the proxy API has no such operation."""
+        """Always raise KeyStoreError, because the XKS proxy API cannot destroy an external key."""
         raise KeyStoreError(KeyStoreFailure.UNSUPPORTED)
 
     async def generate_random(self, _store: KeyStore, _size: int) -> bytes:
-        """Raise KeyStoreError: the proxy API has no such operation."""
+        """Always raise KeyStoreError, because the XKS proxy API cannot generate random bytes."""
         raise KeyStoreError(KeyStoreFailure.UNSUPPORTED)
 
     async def _call(

@@ -48,9 +48,10 @@ class Reconciler:
         self._stores_changed = asyncio.Event()
 
     def apply_report(self, request: KeyStoreRequest) -> bytes:
-        """Record the states of KMS keys that a module reports, and return the keys to ask about next.
+        """Record a security module's report on which KMS keys still exist.
 
-        Raises FormatError.
+        Returns the encoded page of keys that the next report should cover. Raises FormatError if the report is
+        malformed.
         """
         statuses, stores = BINDING_STATUSES_CODEC.decode(request.content), self._registry.stores
         reported = [

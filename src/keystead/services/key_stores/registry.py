@@ -71,11 +71,13 @@ class KeyStoreRegistry:
         self._write({name: other for name, other in self._stores.items() if name != store.id})
 
     def update_encryption_keys(self, keys: Sequence[Secret]) -> None:
-        """Re-encrypt the registry file durably under the first of these keys, which are ordered newest first.
+        """Re-encrypt the registry file durably under the first of ``keys``, which are ordered newest first.
 
-        If the list lacks the file's current key, it usually comes from a host that has not received the newest keys
-        yet, and is ignored. If that happens many times in a row, the list is accepted: the identity store, which holds
-        these keys, must have been restored from a backup, so the newer keys are lost.
+        If ``keys`` does not include the file's current key, the call is ignored. The usual cause is that ``keys`` came
+        from a host that has not received the newest keys yet.
+
+        If that happens many times in a row, ``keys`` is accepted anyway. The identity store, which holds these keys,
+        must then have been restored from a backup, so the newer keys are lost.
         """
         file = self._file
         is_known = not file.uses_key_id_format(file.sealed) or any(map(file.is_sealed_under, keys))
@@ -98,7 +100,7 @@ class KeyStoreRegistry:
         self._is_shared = False
 
     async def wait_until_shared(self) -> None:
-        """Return when other hosts have all changes; raises RepositoryError."""
+        """Publish any unpublished changes for the other hosts, and wait until that is done; raises RepositoryError."""
         if self.share is not None and not self._is_shared:
             self._is_shared = True
             try:

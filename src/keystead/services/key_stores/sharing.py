@@ -23,7 +23,7 @@ _KEY_POLL_INTERVAL_SECONDS: Final = 2.0
 
 
 def open_registry(disk: Disk, randomness: Randomness) -> KeyStoreRegistry:
-    """Return this host's registry; raises OperatorError."""
+    """Open this host's list of custom key stores (the key store registry); raises OperatorError."""
     try:
         return KeyStoreRegistry(disk, randomness)
     except Refusal as error:
@@ -31,11 +31,14 @@ def open_registry(disk: Disk, randomness: Randomness) -> KeyStoreRegistry:
 
 
 async def pull_shared_registry(file: SealedFile, database: Database, fetch_keys: KeyFetcher) -> None:
-    """Replace the local file with the one in the database, unless the local one is newer.
+    """Replace this host's key store registry with the copy in the database, unless the local file is newer.
 
-    If both have the same version number (generation), the database wins, because a change is stored there before the
-    client gets its response. Raises SealError or FormatError if no available key opens it, PeerUnavailable,
-    RepositoryError.
+    If both have the same version number, the database's copy wins, because every change is stored there before the
+    client gets its response.
+
+    Raises:
+        SealError, FormatError: none of the available keys decrypts the database's copy.
+        PeerUnavailable, RepositoryError: the keys or the database's copy cannot be fetched.
     """
     stored = await fetch_sealed_store(database, KEY_STORE_REGISTRY_NAME)
     if stored is None or stored == file.sealed or file.parse_generation(stored) < file.parse_generation(file.sealed):
@@ -72,7 +75,10 @@ async def wait_until_readable(
 async def open_shared_registry(
     disk: Disk, database: Database, fetch_keys: KeyFetcher, randomness: Randomness
 ) -> KeyStoreRegistry:
-    """Return the newest registry of all hosts, set up to share every change; raises OperatorError."""
+    """Open the list of custom key stores that all hosts share, after updating the local copy from the database.
+
+    The returned registry publishes every change to the database. Raises OperatorError.
+    """
 
     async def share(file: SealedFile) -> None:
         await SharedStore(database, KEY_STORE_REGISTRY_NAME, file).synchronize()
@@ -83,7 +89,9 @@ async def open_shared_registry(
         await share(file)
     except (RepositoryError, PeerUnavailable, Refusal) as error:
         raise OperatorError(
-            f"cannot read the shared key stores: {error}", "check the database", is_transient=True
+            f"cannot load the list of custom key stores from the database: {error}",
+            "check that the database and the authentication service are reachable",
+            is_transient=True,
         ) from None
     registry = open_registry(disk, randomness)
     registry.share = share
@@ -108,9 +116,9 @@ async def poll_for_new_keys(
 
 
 async def use_newest_key(registry: KeyStoreRegistry, fetch_keys: KeyFetcher) -> None:
-    """Re-encrypt the key store registry under the newest key, and share the result with other hosts.
+    """Re-encrypt the list of custom key stores under its newest encryption key, and publish it for the other hosts.
 
-    Raises PeerUnavailable, Refusal, RepositoryError, OSError.
+    ``fetch_keys`` supplies the encryption keys. Raises PeerUnavailable, Refusal, RepositoryError or OSError.
     """
     registry.update_encryption_keys(await fetch_keys())
     await registry.wait_until_shared()

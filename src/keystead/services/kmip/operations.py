@@ -187,7 +187,10 @@ class KmipOperations:
         return _build_unique_identifier_item(identifier), *known
 
     async def _compute_digest(self, context: BatchContext, identifier: str) -> list[Attribute]:
-        """Return the Digest attribute, unless the client may not read the value now."""
+        """Return a list with the object's Digest attribute, which is computed from its key material.
+
+        The list is empty if access to the key material is denied, for example because its KMS key is disabled.
+        """
         try:
             found, value = await self._read_with_value(context.caller, identifier)
         except ServiceError as error:

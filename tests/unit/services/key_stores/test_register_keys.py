@@ -91,7 +91,7 @@ def test_another_host_opens_the_key_stores():
         register.put(store("payments"))
         await register.wait_until_shared()
         before = hosts.shared.row
-        with pytest.raises(OperatorError, match="cannot read the shared key stores"):
+        with pytest.raises(OperatorError, match="cannot load the list of custom key stores"):
             await hosts.service(hosts.second, versed=False).start()
         assert hosts.shared.row == before
         assert names(await hosts.service(hosts.second).start()) == {"payments"}

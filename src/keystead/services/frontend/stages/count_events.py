@@ -60,9 +60,9 @@ class CountEventsStage:
         return ExecutedRequest(replace(outcome, body=encode_response_body(self._build_response(found, query))))
 
     def _check_counts(self, responses: Sequence[AuditTrailCounts], query: CountQuery) -> Iterator[ValidatedEventCounts]:
-        """Yield the event counts of each security module's audit trail.
+        """Validate the event counts from each security module's audit trail, and yield the valid ones.
 
-        Counts that are invalid are logged and skipped.
+        Invalid counts are logged and skipped.
         """
         members, now = get_active_member_keys(self._domain.state), self._clock.now()
         for response in responses:

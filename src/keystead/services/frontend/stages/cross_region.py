@@ -56,7 +56,11 @@ class CrossRegionStage:
         raise FormatError("the modules of two regions exchanged too many replication messages")
 
     async def _admit_in_other_region(self, signed: AuthenticationRequest, admitted: AdmittedRequest) -> AdmittedRequest:
-        """Return the request that the other region's modules execute, authenticated for that region."""
+        """Authenticate a multi-Region request for its second region, and count it against that region's quota.
+
+        The second region is the one that the request names, such as the ReplicaRegion of ReplicateKey. Returns the
+        request for that region's security modules to execute.
+        """
         elsewhere = admitted.operation.other_region
         if elsewhere is None:
             raise FormatError("a module returned a replication message for a single-region request")

@@ -28,11 +28,11 @@ class ReceivedRequest(msgspec.Struct, frozen=True, gc=False):
 
 
 def receive_request(request: HttpRequest) -> ReceivedRequest:
-    """Return the request with its operation.
+    """Determine which KMS operation an HTTP request calls, and return the parsed, still unauthenticated request.
 
     Raises:
-        ServiceError: UnknownOperationException for another method, path or target, SerializationException for another
-            content type.
+        ServiceError: UnknownOperationException unless the request is a POST to ``/`` with a known ``X-Amz-Target``;
+            SerializationException if the content type is wrong.
     """
     if request.method != b"POST" or request.path != API_PATH:
         raise ServiceError("UnknownOperationException")

@@ -18,7 +18,8 @@ SIGNATURE_TIME_RESOLUTION_SECONDS: Final = 1.0
 async def delay_after_signed_alias_change(admitted: AdmittedRequest, executed: ExecutedRequest) -> None:
     """Delay the response by one second after a Signature Version 4A request that sets the target of an alias.
 
-    Signatures are dated in whole seconds, and a later signed change that uses the alias must be newer than the alias.
+    Modules reject a signed change through an alias unless the request was signed after the alias was set. Signing times
+    have a resolution of one second, so without this delay the client's next request could be rejected.
     """
     change = executed.outcome.change
     is_signed = admitted.authenticated.proof[0] == CLIENT_SIGNED_PROOF_VERSION
