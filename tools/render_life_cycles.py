@@ -21,14 +21,14 @@ _INTRODUCTION: Final = """\
 # Life cycles
 
 This page shows the states and transitions of the main objects. Any other transition is rejected. The diagrams are
-generated from the tables that the code uses. For the order of the steps and the reasons behind it, see [the cycle of a
-domain](../explanation/domain-cycle.md).
+generated from the tables that the code uses. For the order in which a domain's procedures take their steps, and the
+reasons for it, see [the life cycle of a domain](../explanation/domain-cycle.md).
 """
 _INSTALLATION: Final = """\
 ## Installation of a domain token
 
-A token that is being abandoned becomes `ABANDONED` once releases prove that it can never be installed. The coordinator
-then treats it as if it had never been accepted.
+When a quorum cancels a domain token, the token becomes `ABANDONED` once the modules have confirmed that they will never
+install it. The coordinator then treats the abandoned token as if it had never been accepted.
 """
 _ROTATION: Final = """\
 ## Rotation of domain keys
@@ -38,13 +38,14 @@ See [rotation](../explanation/rotation.md) for the reasons.
 _SHREDDING: Final = """\
 ## Shredding of a key
 
-The status is not stored. It is computed from the key's metadata record and the state of the domain.
+The shredding status of a key is not stored, but computed from the key's metadata record and the state of the domain.
 """
 _HOLDERS: Final = """\
 ## Sealing key of a member
 
-The domain state has a permanent entry for every sealing key that received domain keys. If a member leaves right after
-renewing its sealing key, nothing proves that it destroyed the previous key, so that key becomes `OUTSTANDING` again.
+A sealing key is the key pair with which a member decrypts domain keys. The domain state permanently records every
+sealing key for which a domain key was ever encrypted. If a member leaves right after renewing its sealing key, nothing
+proves that it destroyed the previous key, so that key becomes `OUTSTANDING` again.
 """
 
 _KEY_STORES: Final = """\

@@ -113,18 +113,20 @@ Generated from the table in `keystead.core.operations.table` by `tools/render_op
 Keystead supports every AWS KMS operation. It lacks only the algorithms that the cryptography library does not support:
 the key specs SM2 and ML_KEM_512, and Ed25519 with a prehash.
 
-The key policy or identity policies grant permissions on a key. Only identity policies can grant permissions on an
-alias, or permissions that have no resource. CreateKey needs `kms:TagResource` only if the request has tags.
-ReplicateKey also needs the permissions of CreateKey in the replica's region, where policies can test the same condition
-keys. An operation that does not work across accounts is denied on another account's key, even if the key policy allows
-it. A [batch](../how-to/own-operations.md#encrypt-many-values-at-once) needs the permission of the operation that it
-repeats, and [re-keying](../../spec/rekeying.md#permissions) needs several permissions.
+Permissions on a key can be granted by the key policy and by identity policies. Only identity policies can grant
+permissions on an alias, or permissions that have no resource. CreateKey needs `kms:TagResource` only if the request has
+tags. ReplicateKey also needs the permissions of CreateKey in the replica's region, where policies can test the same
+condition keys. An operation that does not work across accounts is denied on another account's key, even if the key
+policy allows it. A [batch](../how-to/own-operations.md#encrypt-many-values-at-once) needs the same permission as the
+corresponding single operation, and [re-keying](../../spec/rekeying.md#permissions) needs several permissions.
 
-Only the KMIP service can call the operations on [KMIP objects](../../spec/kmip-objects.md). The exception is
-CreateKmipObjects, which also accepts a signed request. Only such a request needs `keystead:CreateKmipObjects`.
+Only the KMIP service can call the operations on [KMIP objects](../../spec/kmip-objects.md). However, ordinary clients
+can also call CreateKmipObjects, with a request that is signed with an access key. The permission
+`keystead:CreateKmipObjects` is needed only by those clients, not by KMIP clients.
 
-[Key states](key-states.md) lists the operations that each state allows. A request whose body exceeds the limit is
-rejected before the body is read. A request fails if no security module responds within {deadline:g} seconds.
+For the operations that each key state allows, see the [table of key states](key-states.md). A request whose body
+exceeds the limit is rejected before the body is read.
+A request fails if no security module responds within {deadline:g} seconds.
 
 """
 QUOTAS_INTRODUCTION: Final = """# Request quotas
@@ -136,27 +138,28 @@ Request quotas limit each account's requests per second in each region. Requests
 second carries over to the next, which allows short bursts. Every authenticated, well-formed request counts, whether or
 not it succeeds.
 
-The front ends of one host share their counters, but each host or pod counts separately. If you run several, set
-`front_ends` in the front ends' configuration to the number of hosts or pods. Each then allows an equal share of every
-rate, so the quotas hold for the whole installation as long as your load balancer spreads requests evenly. An account
-that sends all its requests to one host gets only that host's share.
+The front ends of one host share their counters, but each host or pod counts separately. If you run front ends on
+several hosts or pods, set `front_ends` in the front ends' configuration to the number of hosts or pods. Each host or
+pod then allows an equal share of every rate, so the quotas hold for the whole installation as long as your load
+balancer spreads requests evenly. An account that sends all its requests to one host gets only that host's share.
 
-Operations that involve two regions count in both: UpdatePrimaryRegion under its own name, and ReplicateKey as one
-CreateKey in the region of the replica. AWS counts two CreateKey requests there. A ReKey or ReKeyBatch that creates a
-key also counts as one CreateKey.
+An operation that involves two regions counts toward the quotas of both. In the second region, UpdatePrimaryRegion
+counts as one UpdatePrimaryRegion request, and ReplicateKey counts as one CreateKey request. AWS counts ReplicateKey as
+two CreateKey requests in the replica's region. A ReKey or ReKeyBatch that creates a key also counts as one CreateKey.
 
 To change quotas, use `keystead up --request-quota CreateKey=20`, once for each quota, or
 `request_quotas = { CreateKey = 20.0, all = inf }` in the [configuration](configuration.md) of a front end. `all` sets
 every quota that is not named, and `inf` means no limit. The key store service enforces `CustomKeyStore` per key store,
 and reads that quota from its own configuration.
 
-Each KMIP service counts `KmipRequests` and `KmipChanges` separately, with the `request_quotas` of its own
-configuration. KMIP has no error that tells a client to retry, so a request over these quotas waits for its turn. It
-fails only if it would have to wait for more than 10 seconds.
+Each KMIP service has its own counters for `KmipRequests` and `KmipChanges`, and takes the limits from `request_quotas`
+in its own configuration. KMIP has no error that tells a client to retry, so a request over these quotas waits for its
+turn. A KMIP request fails only if it would have to wait for more than 10 seconds.
 
-In addition to these quotas, a key can be changed at most 256 times in 30 seconds. Beyond that, RevokeGrant still works
-up to a total of 384 changes. Operations that restrict the use of the key work up to a total of 512: DisableKey,
-PutKeyPolicy, ScheduleKeyDeletion, DeleteImportedKeyMaterial, EndKeyMaterial, ShredKey, SuspendKey and HandOverKey.
+In addition to these quotas, a key can be changed at most 256 times in 30 seconds. RevokeGrant has a higher limit, and
+works until the key has been changed 384 times in 30 seconds. Operations that restrict the use of the key have the
+highest limit, 512 changes in 30 seconds. This limit applies to DisableKey, PutKeyPolicy, ScheduleKeyDeletion,
+DeleteImportedKeyMaterial, EndKeyMaterial, ShredKey, SuspendKey and HandOverKey.
 
 A request that needs a new RSA key waits for up to 20 seconds if no security module has one ready. Up to 16 requests per
 account can wait at the same time. Additional requests, and those that time out, fail with `ThrottlingException`.
@@ -169,12 +172,12 @@ Each authentication service process enforces these quotas separately, across all
 with `Throttling`, which AWS SDKs retry. Change the quotas with `--request-quota`, or with `request_quotas` in the
 configuration of the authentication service.
 
-- An account's root user is counted separately from its users and roles, so it can still revoke one that exhausts a
-  quota. `keystead principal` has no quotas.
+- An account's root user has its own quotas, so it can still revoke the access of a user or role that has exhausted the
+  account's quotas. `keystead principal` has no quotas.
 - Every {identity_quotas.RESPONSE_BYTES_PER_QUOTA_UNIT:,} bytes of a response count as one additional request. A page of
   users, roles or policies ends once it reaches {MAX_PAGE_BYTES // 1024} KiB, regardless of `MaxItems`.
-- Each IAM change rewrites the whole identity store. It counts as one additional request for every
-  {identity_quotas.STORE_BYTES_PER_QUOTA_UNIT // 1024} KiB of the users, roles and policies of all accounts.
+- Each IAM change rewrites the whole identity store. A change also counts as one additional request for every
+  {identity_quotas.STORE_BYTES_PER_QUOTA_UNIT // 1024} KiB of the store, which holds the identities of all accounts.
   By default, a store of 4 MiB therefore allows each account a burst of 10 changes, and then about one change
   per second.
 - AssumeRoleWithWebIdentity counts against the role's account, and only if the role's trust policy accepts the token.
@@ -193,7 +196,7 @@ STS_AND_IAM_INTRODUCTION: Final = """# AWS STS and AWS IAM operations
 Generated from `keystead.core.identities.operations.table` and AWS's service models by `tools/render_operations.py`.
 
 The [identity service](../how-to/identity-service.md) serves these operations. Front ends serve only GetCallerIdentity.
-The [differences from AWS](../how-to/aws-iam.md#differences-from-aws) apply to the supported operations.
+Even the supported operations [differ from AWS](../how-to/aws-iam.md#differences-from-aws) in some details.
 
 - Operations that are *always empty* concern features that Keystead lacks. They return an empty list or `NoSuchEntity`,
   because tools such as Terraform call them before they delete a user or role.
@@ -217,9 +220,9 @@ STATES_INTRODUCTION: Final = """# Key states
 
 Generated from the table in `keystead.core.operations.table` by `tools/render_operations.py`.
 
-A dot means that the state allows the operation. Otherwise the request fails, and the cell shows the reason that the
-error message gives. The error is `DisabledException` for "disabled", and `KMSInvalidStateException` for everything
-else. UpdateAlias checks the state of the alias's new target key. ReEncrypt checks the states of both keys.
+A dot means that the state allows the operation. Any other table entry means that the request fails, and shows the
+reason given in the error message. The error is `DisabledException` for "disabled", and `KMSInvalidStateException` for
+everything else. UpdateAlias checks the state of the alias's new target key. ReEncrypt checks the states of both keys.
 
 """
 

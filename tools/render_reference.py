@@ -50,7 +50,8 @@ _CONFIGURATION: Final = """\
 
 Each service reads one TOML file, given by `keystead serve SERVICE --config FILE`. Unknown fields and wrong types are
 rejected. Paths are relative to the working directory of the process. `keystead up` writes these files itself, into
-`run/` in its data directory. To run the services without it, see the [systemd units](../../deploy/systemd/README.md).
+`run/` in its data directory. To run the services without `keystead up`, see the [systemd
+units](../../deploy/systemd/README.md).
 """
 _OBJECT_STORAGE: Final = """\
 # Object storage
@@ -64,10 +65,11 @@ The Amazon S3 operations that the storage service supports. See [Store objects](
 _AFTER_OPERATIONS: Final = """
 Permissions ending in `Version` apply if a request names a version. CopyObject and UploadPartCopy also need s3:GetObject on their source. GetObjectAttributes also needs s3:GetObject.
 A copy with new metadata (`x-amz-metadata-directive: REPLACE`) also needs permission to decrypt with the source's KMS key.
-CreateBucket with tags also needs s3:PutBucketTagging, and with object ownership s3:PutBucketOwnershipControls.
-Copying an object with its tags also needs s3:GetObjectTagging on the source and s3:PutObjectTagging on the destination.
-RewrapObject is a Keystead extension: `POST /BUCKET/KEY?rewrap`, or `keystead objects rewrap`.
-A policy that denies s3:UpdateObjectEncryption, or s3:*, also denies it. It cannot move a locked version to another key.
+CreateBucket also needs s3:PutBucketTagging if it sets tags, and s3:PutBucketOwnershipControls if it sets object
+ownership. Copying an object with its tags also needs s3:GetObjectTagging on the source and s3:PutObjectTagging on the
+destination. RewrapObject is a Keystead extension: `POST /BUCKET/KEY?rewrap`, or `keystead objects rewrap`.
+A policy that denies s3:UpdateObjectEncryption, or s3:*, also denies RewrapObject. RewrapObject cannot move a locked
+object version to another KMS key.
 
 ## Conditions
 
@@ -84,11 +86,13 @@ Bucket policies and the policies of users, roles and accounts can use these cond
 | `aws:PrincipalArn`, `aws:PrincipalAccount`, `aws:PrincipalType`, `aws:PrincipalTag/NAME`, `aws:PrincipalIsAWSService`, `aws:ViaAWSService`, `aws:userid`, `aws:username`, `aws:MultiFactorAuthPresent`, `aws:MultiFactorAuthAge`, `aws:TokenIssueTime`, `aws:SourceIdentity`, `kms:CallerAccount` | the caller |
 | `aws:CurrentTime`, `aws:EpochTime`, `aws:RequestedRegion` | time and region; for CreateBucket the region in which the bucket is created |
 
-Keys for features that Keystead does not have, such as access points, `aws:SourceVpce` or `aws:PrincipalOrgID`, are absent from every request.
+Condition keys for features that Keystead does not have, such as access points, `aws:SourceVpce` or
+`aws:PrincipalOrgID`, are absent from every request.
 
-Other S3 condition keys, such as `s3:ExistingObjectTag/NAME`, cannot be evaluated. A bucket policy that uses one is rejected. In the policies of users, roles
-and accounts, an Allow with such a key allows nothing, and a Deny applies as if that condition were absent. `keystead principal check` lists
-such policies.
+Other S3 condition keys, such as `s3:ExistingObjectTag/NAME`, cannot be evaluated. A bucket policy that uses an
+unsupported S3 condition key is rejected. In the policies of users, roles and accounts, an Allow with an unsupported S3
+condition key allows nothing, and a Deny applies as if that condition were absent. `keystead principal check` lists such
+policies.
 
 ## Not supported
 
@@ -151,9 +155,9 @@ The following files are read only at startup. Restart the service after you chan
 | `backing`, and the files that it names | They apply to open sessions with HSMs and proxies. |
 | Every other field of a configuration | They define sockets, databases and limits, which are set up at startup. |
 
-To change the options of `keystead up`, restart it. It rewrites these files, but preserves your settings in fields for
-which it has no option, such as `notify`, `rotation_age` and a region's `standby_seconds`. A service that is killed
-restarts with the current files.
+To change the options of `keystead up`, restart it. `keystead up` then rewrites the configuration files, but preserves
+your settings in fields for which it has no option, such as `notify`, `rotation_age` and a region's `standby_seconds`. A
+service that is killed restarts with the current files.
 
 Each service opens its log in `logs/` at startup and appends to it. To rotate a log, copy it and then truncate it.
 """  # noqa: E501 - rows of tables
@@ -162,8 +166,8 @@ _CLIENTS: Final = """\
 
 ## Errors for clients
 
-Error names and their meanings match the AWS KMS API. The `__type` field of the response body contains the name.
-Responses to internal errors contain no details; the front end logs the request ID and the type of the error.
+Error names and their meanings match the AWS KMS API. The `__type` field of the response body contains the name of the
+error. Responses to internal errors contain no details; the front end logs the request ID and the type of the error.
 
 """
 _HTTP: Final = """
