@@ -66,7 +66,10 @@ def remove_certificates(identities: Identities, name: str, fingerprint: bytes | 
 
 
 def index_certificates(identities: Identities) -> dict[bytes, tuple[Identity, ClientCertificate]]:
-    """Return each usable certificate with its user, by fingerprint. Expired certificates are included."""
+    """Map the fingerprint of each client certificate to its user and the certificate itself.
+
+    Expired certificates are included. A certificate that is registered for more than one user is left out.
+    """
     pairs = [
         (identity, certificate)
         for identity in identities

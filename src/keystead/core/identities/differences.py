@@ -18,6 +18,7 @@ from keystead.core.identities.splice import find_splice
 from keystead.core.identities.store import IdentityStore
 
 AUDIT_DETAIL_KEY_FOR_CHANGES: Final = "change"
+"""The field in an audit event's details that says what happened to a resource."""
 AUDITED_FIELDS: Final[Mapping[type[Struct], Mapping[str, str]]] = MappingProxyType(
     {
         IdentityStore: {
@@ -111,7 +112,10 @@ def _list_changed_fields(before: Struct, after: Struct) -> str:
 
 
 def _get_collections(entry: _AuditedValue | None) -> _Collections:
-    """Return the collections of an identity or of the store, such as access keys, with their items by name or id."""
+    """Return the fields that hold several items, such as a user's access keys or the identity store's issuers.
+
+    Each field is returned as a dictionary whose keys are the names or ids of the items.
+    """
     if isinstance(entry, IdentityStore):
         return {"issuers": {issuer.name: issuer for issuer in entry.issuers}}
     if not isinstance(entry, Identity):

@@ -79,7 +79,10 @@ def assemble_entry(template: Entry, fields: Fields) -> Entry:
 def record_change_in_history(
     before: IdentityStore, after: IdentityStore, writer: OperatorId, now: int
 ) -> IdentityStore:
-    """Return ``after`` with the history of ``before``, extended by a version that lists the changed fields."""
+    """Return the new version of the identity store (``after``) with this change added to its history.
+
+    The history is copied from the old version (``before``), and gets one more item that lists the changed fields.
+    """
     identities = find_splice(before.identities, after.identities)
     policies = find_splice(before.policies, after.policies)
     changed = _find_changed_fields(

@@ -12,6 +12,7 @@ from keystead.core.metrics import Sample
 FETCH_FAILURE_SAMPLE_NAME: Final = "issuer_fetch_failure"
 SKIPPED_KEY_SAMPLE_NAME: Final = "issuer_key_skipped"
 ISSUER_WITHOUT_FETCHER_SAMPLE_NAME: Final = "issuer_without_fetcher"
+"""Reports an issuer whose keys this host cannot download, because it runs no fetcher."""
 NO_FETCHER_SAMPLE: Final = Sample("no_fetcher", (), 1.0)
 _MAX_TEXT_CHARACTERS: Final = 600
 _MAX_SKIPPED_KEYS_LISTED: Final = 10
@@ -52,7 +53,10 @@ def list_skipped_keys(samples: Iterable[Sample], url: str) -> list[str]:
 
 
 def describe_missing_fetcher(url: str) -> str:
-    """Return advice on how to supply an issuer's keys if the host does not run the service that downloads them."""
+    """Return the advice for a host that runs no fetcher, the service that downloads issuers' public keys.
+
+    The advice tells the operator how else to supply the keys of the issuer at ``url``.
+    """
     host = url.removeprefix("https://").partition("/")[0]
     return (
         f"this host runs no fetcher. Unless another host has one, pass --issuer-host {host} to keystead up or keystead "

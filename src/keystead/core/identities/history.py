@@ -85,6 +85,7 @@ def _find_missing_versions(source: History, target: History) -> list[Version]:
 
 
 def _lacks_compacted_version(source: History, target: History) -> bool:
+    """Whether ``target`` lacks a version that ``source`` has pruned from its list to limit the size."""
     listed, compacted = {(version.writer, version.time) for version in target.versions}, dict(target.compacted)
     return any((writer, time) not in listed and time > compacted.get(writer, -1) for writer, time in source.compacted)
 

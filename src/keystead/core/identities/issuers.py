@@ -24,6 +24,7 @@ MAX_ISSUER_KEYS: Final = 100
 """The same limit as in AWS IAM."""
 MAX_AUDIENCES: Final = 100
 _MAX_VALUE_CHARACTERS: Final = 255
+"""Limit for an issuer's URL, for each audience and for each key id."""
 ISSUER_NAME_PATTERN: Final = re.compile(r"[A-Za-z0-9.-]{1,200}(?::[0-9]{1,5})?(?:/[A-Za-z0-9._~/-]{0,255})?")
 """An issuer's name is normally its URL without ``https://``."""
 _RESERVED_ISSUER_NAMES: Final = frozenset({"aws", "iam", "sts"})
@@ -113,7 +114,7 @@ def parse_strict_json(content: str | bytes) -> object:
 def _reject_duplicate_members(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
     members = dict(pairs)
     if len(members) != len(pairs):
-        raise ValueError("duplicate member name")
+        raise ValueError("a JSON object has two members with the same name")
     return members
 
 
@@ -219,8 +220,8 @@ def _check_membership_claim(claim: str, url: str) -> None:
         )
     if fold_case(claim) in _CLAIMS_UNSUITABLE_FOR_MEMBERSHIP:
         raise UsageError(
-            f"the claim {claim} does not prove membership of an organization",
-            "name a claim that only the provider's administrators control, such as groups",
+            f"the claim {claim} does not prove that a token's subject belongs to your organization",
+            "specify a claim that only the provider's administrators control, such as groups",
         )
 
 

@@ -20,9 +20,10 @@ def derive_merged_key(first: bytes, second: bytes) -> bytearray:
 
 
 def merge_record_encryption_keys(first: SealingKeys, second: SealingKeys) -> SealingKeys:
-    """Merge the keys that encrypt bucket records or the key store registry in two copies of the identity store.
+    """Merge two lists of encryption keys that come from diverged copies of the identity store.
 
-    No key is dropped, because a stored record may be encrypted under any of them.
+    This function is for the keys that encrypt stored records: the settings of S3 buckets, and the list of custom key
+    stores. No key is dropped, because a record may be encrypted under any of them.
     """
     keys = _merge_key_lists(first, second)
     if not first or not second or _contains_newest_key_of(first, second) or _contains_newest_key_of(second, first):
@@ -32,9 +33,10 @@ def merge_record_encryption_keys(first: SealingKeys, second: SealingKeys) -> Sea
 
 
 def merge_session_keys(first: SealingKeys, second: SealingKeys) -> SealingKeys:
-    """Merge the keys that encrypt session tokens.
+    """Merge two lists of session token keys that come from diverged copies of the identity store.
 
-    A key that either copy dropped stays dropped, because dropping a key is how an operator revokes all sessions.
+    A key that was dropped from either list stays dropped, because dropping a key is how an operator revokes all
+    sessions.
     """
     shared = _collect_ids(first) & _collect_ids(second)
     keys = _merge_key_lists(first, second)
@@ -45,7 +47,7 @@ def merge_session_keys(first: SealingKeys, second: SealingKeys) -> SealingKeys:
 
 
 def _contains_newest_key_of(keys: SealingKeys, other: SealingKeys) -> bool:
-    """Whether ``keys`` contains the newest key of ``other``, which means that it is at least as up to date."""
+    """Whether the list ``keys`` is at least as recent as the list ``other``, that is, contains its newest key."""
     return (other[0].generation, other[0].secret) in _collect_ids(keys)
 
 

@@ -22,8 +22,8 @@ def encode_legacy_store(stored: IdentityStore) -> bytes:
     """
     if stored.policies or stored.ended or stored.issuers or not all(map(_is_legacy_compatible, stored.identities)):
         raise NeedsHigherLevel(
-            "Services of an earlier version would ignore this change. Finish the upgrade first: "
-            "keystead upgrade finish, then keystead principal replace-keys"
+            "Earlier versions of Keystead would ignore this change to the identity store. "
+            "Run keystead upgrade finish first, and then run keystead principal replace-keys."
         )
     return msgspec.msgpack.encode([_get_legacy_fields(identity) for identity in stored.identities])
 

@@ -126,7 +126,10 @@ class _EntryMerger:
         self.conflicts: set[str] = set()
 
     def merge_entries(self) -> list[Entry]:
-        """Merge the entries of both identity stores, and return the remaining ones in order."""
+        """Merge the identities, managed policies and issuers of both stores, keeping their order.
+
+        The result omits the entries that one store deleted, and those that a conflict removes.
+        """
         merged: list[Entry | None] = []
         for entry_id, entry in {**self._first.entries, **self._second.entries}.items():
             first, second = self._first.entries.get(entry_id), self._second.entries.get(entry_id)

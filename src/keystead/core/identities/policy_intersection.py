@@ -14,10 +14,10 @@ class _Document(msgspec.Struct, rename="pascal"):
 
 
 def intersect_policies(first: Iterable[str], second: Iterable[str]) -> str:
-    """Return a policy with the Allow statements that both sides have and the Deny statements of either.
+    """Combine two sets of JSON policies into one policy that allows only what both sets allow.
 
-    Each side is a set of stored policies, in which an empty string counts as none. The result is empty if no statement
-    is left.
+    The result has the Allow statements that occur in both ``first`` and ``second``, and all of their Deny statements.
+    Empty strings in the input are skipped. If no statement is left, the result is an empty string.
     """
     (first_allows, first_denies), (second_allows, second_denies) = _split_statements(first), _split_statements(second)
     statements = (first_allows & second_allows) | first_denies | second_denies
@@ -39,7 +39,10 @@ def intersect_policies(first: Iterable[str], second: Iterable[str]) -> str:
 
 
 def _split_statements(policies: Iterable[str]) -> tuple[set[tuple[str, bytes]], set[tuple[str, bytes]]]:
-    """Return the Allow and the Deny statements, each with the version of its document and without its Sid."""
+    """Split the statements of the policies into a set of Allow statements and a set of Deny statements.
+
+    A statement is returned as a pair: its policy's ``Version`` element, and its JSON without the ``Sid``.
+    """
     allows: set[tuple[str, bytes]] = set()
     denies: set[tuple[str, bytes]] = set()
     for policy in filter(None, policies):

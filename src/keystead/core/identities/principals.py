@@ -129,7 +129,10 @@ class Identity(msgspec.Struct, frozen=True, array_like=True):
 
     @property
     def name(self) -> tuple[str, str, str]:
-        """Account, kind and name without the path. This must be unique, because role session ARNs omit the path."""
+        """The tuple (account id, kind, friendly name), such as ``("111122223333", "role", "admin")``.
+
+        The IAM path is not included. The tuple must be unique even so, because the ARNs of role sessions omit the path.
+        """
         _, _, _, _, account, resource = self.arn.split(":", 5)
         return account, resource.partition("/")[0], self.arn.rpartition("/")[2]
 
@@ -174,7 +177,8 @@ def add_access_key(
 ) -> Identities:
     """Add an access key to an identity; ``created`` may be 0 if the creation time is irrelevant.
 
-    ``public`` is the public key of an asymmetric access key. Its owner chose the id, so the id may already be in use.
+    ``public`` is the public key of an asymmetric access key. Users choose the ids of such keys themselves, so this
+    function rejects an id that is already in use.
     """
     identity = find_identity(identities, arn)
     if identity.kind == "role":
@@ -187,7 +191,9 @@ def add_access_key(
             f"{arn} has {MAX_ACCESS_KEYS} access keys already", "revoke one with keystead principal revoke"
         )
     if any(known.id == key.id for other in identities for known in other.keys):
-        raise ForbiddenError(f"access key {key.id} already exists", "create another one: keystead signer")
+        raise ForbiddenError(
+            f"access key {key.id} already exists", "run keystead signer to generate a new asymmetric access key"
+        )
     added = LongTermKey(key.id, key.secret, created, public=public)
     return _replace_by_arn(identities, replace(identity, keys=(*identity.keys, added)))
 
@@ -255,7 +261,7 @@ def check_tags(tags: Mapping[str, str]) -> None:
             raise UsageError(
                 f"tag {key!r} is not valid",
                 f"use a key of 1 to {MAX_TAG_KEY_CHARACTERS} characters without the prefix aws:, "
-                f"and a value of up to {MAX_TAG_VALUE_CHARACTERS}",
+                f"and a value of up to {MAX_TAG_VALUE_CHARACTERS} characters",
             )
 
 

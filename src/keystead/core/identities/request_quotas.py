@@ -101,9 +101,10 @@ class QuotaCharge:
         self._counted: tuple[str, Hashable] | None = None
 
     def admit(self, service: str, account: str, *, mutates: bool, is_root: bool, store_bytes: int = 0) -> None:
-        """Charge the request unless that has already happened; raises ServiceError Throttling.
+        """Count the request against the account's rate quota, unless it has been counted already.
 
-        ``store_bytes`` is the size of the identity store that the request would rewrite.
+        Raises ServiceError with the code Throttling if the quota is used up. A change rewrites the whole identity
+        store, so it counts as several requests if the store's size (``store_bytes``) is large.
         """
         if self._counted is None:
             quota = STS_REQUESTS_QUOTA if service == "sts" else IAM_CHANGES_QUOTA if mutates else IAM_READS_QUOTA

@@ -72,10 +72,15 @@ class StsSession(msgspec.Struct, frozen=True, array_like=True, kw_only=True):
 
     @property
     def revocation_identifiers(self) -> tuple[str, ...]:
-        """The identifiers that a revocation can name to revoke this session.
+        """The identifiers by which this session can be revoked.
 
-        They are the credential that started its role chain, its user or role, its own access key, and each earlier
-        principal in the role chain. ``issuer|`` stands for all sessions obtained with that issuer's tokens.
+        A revocation applies to the session if it names any of these:
+
+        - the credential that started the role chain;
+        - the identity provider whose token started the role chain, written as its name followed by a vertical bar;
+        - the session's user or role;
+        - the session's own access key;
+        - an earlier principal in the role chain.
         """
         issuer, separator, _ = self.origin.partition("|")
         return (self.origin, issuer + separator, self.unique_id, self.key.id, *self.chain)
@@ -123,7 +128,7 @@ def check_session(session: StsSession, identity: Identity) -> None:
     if not MIN_SESSION_SECONDS <= seconds <= limit:
         raise UsageError(
             f"a session duration of {seconds} seconds is out of range",
-            f"give {MIN_SESSION_SECONDS} to {limit} with --duration",
+            f"set --duration to between {MIN_SESSION_SECONDS} and {limit} seconds",
         )
     if identity.kind != "role":
         if session.name or session.policies or session.tags:
@@ -132,8 +137,8 @@ def check_session(session: StsSession, identity: Identity) -> None:
     check_tags(session.tags)
     if session.packed_bytes > MAX_POLICIES_AND_TAGS_BYTES:
         raise UsageError(
-            "policies and tags of the session are too long",
-            f"shorten them to {MAX_POLICIES_AND_TAGS_BYTES} bytes together",
+            "the session's policies and tags are too long",
+            f"shorten them to at most {MAX_POLICIES_AND_TAGS_BYTES} bytes in total",
         )
     try:
         build_principal(format_principal_arn(identity, session), role=identity.arn)

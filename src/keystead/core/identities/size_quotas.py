@@ -23,10 +23,10 @@ with ``keystead principal``.
 
 
 def check_size_quota(index: StoreIndex, before: IdentityStore, after: IdentityStore, account: AccountId) -> None:
-    """Raise ServiceError LimitExceeded if an account's change takes the identity store over a size quota.
+    """Check that an account's change keeps the identity store within its size quotas.
 
-    ``index`` belongs to ``before``. A change that does not grow the store, such as a deletion or the deactivation of an
-    access key, is always allowed.
+    Raises ServiceError with the code LimitExceeded otherwise. ``index`` must be the index of the old store, ``before``.
+    A change that does not grow the store, such as a deletion or the deactivation of an access key, is always allowed.
     """
     sizes = index.compute_account_bytes(before, after)
     size = sizes.get(account, 0)

@@ -26,15 +26,16 @@ class SequenceSplice(NamedTuple, Generic[Entry]):
     added: tuple[Entry, ...]
 
     def apply_to_tuple(self, values: tuple[Value, ...], compute: Callable[[Entry], Value]) -> tuple[Value, ...]:
-        """Apply the splice to a tuple of values derived from the entries, one per entry; return the new tuple."""
+        """Apply this diff to a tuple of values derived from the entries, one per entry; return the new tuple."""
         return values[: self.start] + tuple(map(compute, self.added)) + values[self.start + len(self.removed) :]
 
     def apply_to_dict(
         self, table: dict[Key, Value], list_items: Callable[[Entry], Iterable[tuple[Key, Value]]]
     ) -> dict[Key, Value]:
-        """Return a copy of a lookup table without the removed entries' items and with the added entries' items.
+        """Return a copy of ``table``, an index of the old tuple, updated to match the new tuple.
 
-        No two entries may have a dictionary key in common.
+        ``list_items`` returns the key-value pairs that one element of the tuple contributes to the index. No two
+        elements may contribute the same key.
         """
         updated = table.copy() if self.removed or self.added else table
         for entry in self.removed:
@@ -71,10 +72,16 @@ def find_splice(before: tuple[Entry, ...], after: tuple[Entry, ...]) -> Sequence
 
 
 def find_position(entries: tuple[Entry, ...], entry: Entry) -> int:
-    """Return the index of an entry, compared by identity; raises ValueError. Avoids a Python loop for speed."""
+    """Return the index of the object ``entry`` in a tuple, comparing with ``is``; raises ValueError.
+
+    Avoids a Python loop for speed.
+    """
     return indexOf(map(is_, entries, repeat(entry)), True)  # noqa: FBT003 - the value to search for
 
 
 def _measure_common_prefix(first: Sequence[object], second: Sequence[object]) -> int:
-    """Return the length of the common prefix, compared by identity. Avoids a Python loop for speed."""
+    """Count the leading elements that two sequences have in common, comparing with ``is``.
+
+    Avoids a Python loop for speed.
+    """
     return next(compress(count(), map(is_not, first, second)), min(len(first), len(second)))

@@ -25,7 +25,7 @@ SEALING_KEYS_MIN_FORMAT_LEVEL: Final = 3
 """The lowest format level at which the identity store may contain encryption keys."""
 _SESSION_KEY_ROTATION_MS: Final = 30 * 86_400_000
 _KEY_PROPAGATION_MS: Final = 600_000
-"""Time after which all hosts are assumed to use a new key."""
+"""How long a replaced bucket record key is kept. After this time, all hosts are assumed to use the new key."""
 
 
 class SealingKeyPurpose(StrEnum):
@@ -110,9 +110,10 @@ class IdentityStore(msgspec.Struct, frozen=True, array_like=True):
 def set_audit_trail_position(
     stored: IdentityStore, operator: OperatorId, end: AuditTrailPosition | None
 ) -> IdentityStore:
-    """Return the store with a new position for one authentication service's audit trail.
+    """Return a copy of the identity store that records where an authentication service's audit trail ends.
 
-    ``end`` is None for an empty trail.
+    ``operator`` is the service's id. ``end`` identifies the last event in its audit trail, and is None if there are no
+    events.
     """
     ends = {known.operator: known for known in stored.trail if known.operator != operator}
     if end is not None:
@@ -156,9 +157,10 @@ def needs_new_session_key(stored: IdentityStore, now: int) -> bool:
 
 
 def rotate_session_key(stored: IdentityStore, secret: bytes, now: int) -> IdentityStore:
-    """Return the store with a new key for session tokens, as a scheduled rotation.
+    """Perform a scheduled rotation of the key that encrypts session tokens, and return the updated identity store.
 
-    The old key is not suspected to be compromised, so all of its sessions stay valid until they expire, even root's.
+    There is no reason to think that the old key is compromised. All existing sessions, including those of root users,
+    therefore stay valid until they expire.
     """
     newest = SealingKey(stored.session_keys[0].generation + 1, secret, created_at=now)
     return replace(stored, session_keys=(newest, *stored.session_keys))
@@ -183,10 +185,10 @@ def _drop_expired_keys(keys: SealingKeys, now: int) -> SealingKeys:
 def list_services_with_keys(
     version: int, vouching: Iterable[OperatorId], before: ServicesWithSealingKeys
 ) -> ServicesWithSealingKeys:
-    """Return the services that may know the store's keys: the domain's authentication services.
+    """Return the updated list of the authentication services that may know the identity store's encryption keys.
 
-    ``vouching`` lists their operator ids in domain version ``version``. ``before`` is returned unchanged if that
-    version is older than the recorded one, or lists the same services.
+    ``vouching`` has the ids of the authentication services in version ``version`` of the domain. ``before`` is the
+    previous list. It is returned unchanged if it comes from a newer domain version, or has the same services.
     """
     operators = tuple(sorted(vouching))
     return (
@@ -197,18 +199,24 @@ def list_services_with_keys(
 
 
 def was_service_with_keys_removed(before: ServicesWithSealingKeys, after: ServicesWithSealingKeys) -> bool:
-    """Whether the domain has removed an authentication service that may know the store's encryption keys."""
+    """Whether a service in the old list of trusted authentication services is missing from the new list.
+
+    Such a service may still know the identity store's encryption keys.
+    """
     return not set(before.operators) <= set(after.operators)
 
 
 def update_bucket_key_usage(
     stored: IdentityStore, reported: Mapping[OperatorId, int], removed: Collection[bytes], now: int
 ) -> IdentityStore:
-    """Record which bucket key each storage service still needs, and drop the keys that none needs.
+    """Record each storage service's re-encryption progress, and drop the keys that none of them needs.
 
-    Bucket keys encrypt bucket records, and are numbered by generation. ``reported`` has the oldest generation that each
-    service uses; services in ``removed`` are ignored. An old key is kept for at least ten minutes after its
-    replacement, because another host may still use it. If no storage service has reported, it is kept.
+    These keys encrypt the records that hold each bucket's owner, policy and settings. They are unrelated to S3 Bucket
+    Keys. ``reported`` has the oldest key version (generation) that each service still uses. Services in ``removed`` are
+    ignored.
+
+    An old key is kept for at least ten minutes after its replacement, because another host may still use it. No key is
+    dropped until a storage service has reported.
     """
     known = {service.operator: service.generation for service in stored.storage} | dict(reported)
     storage = tuple(

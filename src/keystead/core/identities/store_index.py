@@ -50,7 +50,10 @@ class StoreIndex(msgspec.Struct, frozen=True, kw_only=True, eq=False):
         return index
 
     def update_tables(self, before: IdentityStore, after: IdentityStore) -> "StoreIndex":
-        """Return the index with the changed entries replaced. Unlike ``apply_change``, ignores duplicate names."""
+        """Return a copy of this index in which the changed identities and policies are replaced.
+
+        This method assumes that names are unique. Use ``apply_change`` if the store may contain duplicate names.
+        """
         changed = find_splice(before.identities, after.identities)
         policies = find_splice(before.policies, after.policies)
         identities = changed.apply_to_tuple(self.stored.identities, _remove_secrets)
@@ -79,7 +82,10 @@ class StoreIndex(msgspec.Struct, frozen=True, kw_only=True, eq=False):
         )
 
     def compute_account_bytes(self, before: IdentityStore, after: IdentityStore) -> dict[AccountId, int]:
-        """Return each account's size in bytes in the store ``after``. This index must be built for ``before``."""
+        """Return how many bytes each account takes up in the new version of the identity store (``after``).
+
+        This index must have been built from the old version (``before``).
+        """
         sizes = find_splice(before.identities, after.identities).apply_to_totals(self.account_bytes, _measure_entry)
         return find_splice(before.policies, after.policies).apply_to_totals(sizes, _measure_entry)
 

@@ -51,12 +51,12 @@ def prepare_trust_policy(
 ) -> str:
     """Validate a new trust policy and return it in its stored format. An empty policy trusts nobody.
 
-    ``author`` is the account that writes the policy; None for an operator, who may see the principals of all accounts.
-    ``issuers`` are the registered identity providers. They say which token claims the policy may accept as evidence
-    that a caller belongs to the organization.
+    ``author`` is the account that writes the policy. Pass None for an operator, because operators can see the
+    principals of all accounts. ``issuers`` are the registered identity providers. Their settings determine which claims
+    count as evidence that a caller belongs to the organization.
 
-    Raises ServiceError MalformedPolicyDocumentException or LimitExceededException for an invalid document, a principal
-    that does not exist, or a condition key that no request has.
+    Raises ServiceError with the code MalformedPolicyDocumentException or LimitExceededException if the document is
+    invalid, names a principal that does not exist, or uses a condition key that no request has.
     """
     if not text:
         return text

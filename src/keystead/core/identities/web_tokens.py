@@ -78,11 +78,16 @@ class WebIdentity(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def verify_token(token: str, issuers: Iterable[Issuer], now: int) -> WebIdentity:
-    """Verify a token and return its subject; ``now`` is in milliseconds.
+    """Verify an OpenID Connect token and return its subject; ``now`` is in milliseconds.
 
-    Raises ServiceError InvalidIdentityToken unless a registered issuer signed it for a registered audience,
-    ExpiredTokenException, or IDPRejectedClaim if it is not valid yet or lacks a claim. The error is a RejectedToken if
-    the signature is valid.
+    Raises ServiceError with one of these codes:
+
+    - InvalidIdentityToken unless a registered issuer signed the token for a registered audience.
+    - ExpiredTokenException if the token has expired.
+    - IDPRejectedClaim if the token is not valid yet or lacks a claim.
+
+    Errors found after the signature has been verified are raised as the subclass RejectedToken, so that they can be
+    audited.
     """
     try:
         header, claims, signed, signature = _parse_token(token.strip(_SURROUNDING_WHITESPACE))
@@ -161,19 +166,22 @@ def _parse_token(token: str) -> tuple[dict[str, Any], dict[str, Any], bytes, byt
     """Return the header, the claims, the signed bytes and the signature; raises FormatError."""
     parts = token.split(".")
     if len(parts) != _JWT_PART_COUNT:
-        raise FormatError("it does not have three parts")
+        raise FormatError("the token does not have three parts")
     header, claims = (parse_strict_json(decode_base64url(part)) for part in parts[:2])
     if not isinstance(header, dict) or not isinstance(claims, dict):
-        raise FormatError("its header and claims must be JSON objects")
+        raise FormatError("the token's header and claims must be JSON objects")
     if "crit" in header:
-        raise FormatError("it requires unsupported extensions")
+        raise FormatError("the token requires unsupported extensions")
     return header, claims, ".".join(parts[:2]).encode(), decode_base64url(parts[2])
 
 
 def _verify_signature(
     matching_issuers: Sequence[Issuer], header: Mapping[str, Any], signed: bytes, signature: bytes
 ) -> Issuer:
-    """Return the issuer that signed the token, among those that share its URL; raises ServiceError."""
+    """Verify the token's signature, and return the issuer whose key made it; raises ServiceError.
+
+    ``matching_issuers`` are the registered issuers whose URL equals the token's ``iss`` claim.
+    """
     if not is_supported_algorithm(header.get("alg")):
         raise _build_invalid_token_error("The token does not name a supported public-key signature algorithm.")
     url = matching_issuers[0].url
@@ -181,7 +189,7 @@ def _verify_signature(
         (issuer, key) for issuer in matching_issuers for key in issuer.keys if _is_key_for_header(key, header)
     ]
     if not candidates:
-        raise UnknownIssuerKey(url, "No key of the identity provider has the id and the algorithm in the token.")
+        raise UnknownIssuerKey(url, "The identity provider has no key that matches the token's kid and alg.")
     for issuer, key in candidates:
         try:
             verify_web_signature(key.algorithm, key.public, signed, signature)

@@ -56,7 +56,10 @@ def reject_overbroad_web_trust(document: PolicyDocument, issuers: Issuers) -> No
 
 
 def find_provider_problems(document: PolicyDocument, account: str, issuers: Issuers) -> Iterator[str]:
-    """Yield a warning for each statement in the trust policy of a role of ``account`` that no token can match."""
+    """Yield a warning for each trust policy statement that can never match an identity provider's token.
+
+    ``account`` is the account that owns the role.
+    """
     arns = {issuer.format_arn(account) for issuer in issuers}
     for name, statement in _iter_labeled_statements(document):
         principals = sorted(statement.principals.names) if statement.principals else []
@@ -73,12 +76,15 @@ def find_provider_problems(document: PolicyDocument, account: str, issuers: Issu
 
 @lru_cache(_MAX_CACHED_POLICIES)
 def compile_web_trust_policy(stored: str, provider: str, membership_claims: tuple[str, ...]) -> CompiledPolicy:
-    """Compile the statements of a stored trust policy that apply to the tokens of an issuer.
+    """Compile the statements of a stored trust policy that apply to tokens from one identity provider.
 
-    An Allow for the principal ``*`` covers only callers with AWS credentials, not tokens. An Allow applies only if it
-    names this provider, because condition keys alone are ambiguous: ``host:8443:sub`` could be the claim ``sub`` of the
-    provider ``host:8443``, or the claim ``8443:sub`` of ``host``. Each Allow is validated again here, because it may
-    rely on a claim that the operator no longer accepts as evidence of membership.
+    All Deny statements apply. An Allow statement applies only if both of these hold:
+
+    - It names this provider. The principal ``*`` covers only callers with AWS credentials, and condition keys alone are
+      ambiguous: ``host:8443:sub`` could be the claim ``sub`` of the provider ``host:8443``, or the claim ``8443:sub``
+      of ``host``.
+    - It still passes validation. The statement may rely on a claim that the operator no longer accepts as evidence that
+      the caller belongs to the organization.
     """
     document = parse_policy(stored, PolicyKind.TRUST)
     issuer = Issuer(name=provider, url="", audiences=(), keys=(), membership_claims=membership_claims)
@@ -142,7 +148,10 @@ def _find_missing_restriction(statement: Statement, issuers: Issuers) -> str:
 
 
 def _list_required_values(statement: Statement, provider: str, claim: str) -> Iterator[tuple[str, ...]]:
-    """Yield the allowed values of each condition that requires the token's claim to match one of its values."""
+    """Yield the values of each StringEquals or StringLike condition on a claim.
+
+    Conditions with IfExists or ForAllValues are skipped, because a token without the claim would satisfy them.
+    """
     prefix = fold_case(f"{provider}:")
     for condition in statement.conditions:
         key = fold_case(condition.key)

@@ -98,9 +98,9 @@ def test_a_token_must_be_for_here_and_now(changed, code, message):
         (unsigned_token(CLAIMS), "signature algorithm"),
         (unsigned_token(CLAIMS, "None"), "signature algorithm"),
         (unsigned_token(CLAIMS, "RS256"), "does not match any key"),
-        (unsigned_token(CLAIMS, "PS256"), "the id and the algorithm"),
+        (unsigned_token(CLAIMS, "PS256"), "kid and alg"),
         (forge_hmac_token(CLAIMS), "signature algorithm"),
-        (signed_token(CLAIMS, {**HEADER, "kid": "2"}), "the id and the algorithm"),
+        (signed_token(CLAIMS, {**HEADER, "kid": "2"}), "kid and alg"),
         (signed_token(CLAIMS, {**HEADER, "crit": ["b64"], "b64": False}), "extensions"),
         (signed_token(CLAIMS, {**HEADER, "typ": "logout+jwt"}), "unsupported token type"),
         (signed_token(CLAIMS, {**HEADER, "typ": ["JWT"]}), "unsupported token type"),
@@ -233,7 +233,7 @@ def test_an_rsa_key_verifies_other_algorithms_only_if_it_names_none(algorithm):
     del content["keys"][0]["alg"]
     unnamed = replace(SHOP, keys=parse_key_set(json.dumps(content).encode()))
     assert verify_token(token, [unnamed], DEFAULT_TIME_MS).subject == SUBJECT
-    assert "the id and the algorithm" in refused(token)[1]
+    assert "kid and alg" in refused(token)[1]
     assert "signature algorithm" in refused(forge_hmac_token(CLAIMS), [unnamed])[1]
 
 

@@ -60,11 +60,15 @@ def create_role_session(
     request: RoleSessionRequest,
     **session_fields: Any,  # noqa: ANN401
 ) -> IamResult:
-    """Return a result with a new session of the role. ``session_fields`` are further fields of the session.
+    """Create temporary credentials for the role, and return them as the result of the STS operation.
 
-    The session expires no later than its role chain. Raises ServiceError ValidationError for a duration that the role
-    does not allow, MalformedPolicyDocument, PackedPolicyTooLarge, or ExpiredToken if the chain is revoked or about to
-    expire.
+    ``session_fields`` are passed on to ``StsSession``. The session expires no later than its role chain.
+
+    Raises ServiceError with one of these codes:
+
+    - ValidationError if the role does not allow the requested duration.
+    - MalformedPolicyDocument or PackedPolicyTooLarge for invalid or oversized session policies and tags.
+    - ExpiredToken if the role chain is revoked or about to expire.
     """
     session = StsSession(
         key=context.generate_access_key("ASIA"),
@@ -106,7 +110,9 @@ def _choose_duration_seconds(requested: int | None, role: Identity, session: Sts
         )
     seconds = min(requested or _DEFAULT_DURATION_SECONDS, session.max_duration_seconds)
     if seconds < MIN_SESSION_SECONDS:
-        raise ServiceError("ExpiredToken", "The first session of this chain began 12 hours ago. Log in again.")
+        raise ServiceError(
+            "ExpiredToken", "Role chaining is limited to 12 hours after the original login. Log in again."
+        )
     return seconds
 
 
@@ -140,5 +146,5 @@ def _render_session(session: StsSession, role: Identity) -> dict[str, ResponseCo
 
 
 def _compute_packed_size_percent(session: StsSession) -> int:
-    """Return how much of their size limit the session's policies and tags use, rounded up."""
+    """Return the size of the session's policies and tags as a percentage of the limit, rounded up."""
     return -(-session.packed_bytes * 100 // MAX_POLICIES_AND_TAGS_BYTES)

@@ -25,7 +25,11 @@ def validate_requested_tags(tags: Iterable[Tag] | None) -> dict[str, str]:
 
 
 def merge_tags(before: Mapping[str, str], added: Mapping[str, str]) -> dict[str, str]:
-    """Return the tags with others added, replacing those with the same key; raises ServiceError LimitExceeded."""
+    """Combine the existing tags (``before``) with new ones (``added``).
+
+    A new tag replaces an existing tag that has the same key. Raises ServiceError with the code LimitExceeded if there
+    would be too many tags.
+    """
     tags = {**remove_tags(before, added), **added}
     if len(tags) > MAX_TAGS:
         raise ServiceError("LimitExceeded", f"Cannot exceed quota for TagsPerResource: {MAX_TAGS}")

@@ -243,7 +243,10 @@ def require_unused_name(
 
 
 def require_existing_boundary(context: IamRequestContext, arn: str) -> None:
-    """Raise ServiceError NoSuchEntity unless this is a managed policy of the caller's account, or empty."""
+    """Check that ``arn``, a requested permissions boundary, is a managed policy in the caller's account.
+
+    An empty ``arn`` means no boundary, and is accepted. Raises ServiceError with the code NoSuchEntity.
+    """
     if arn and find_account_policy(context, arn) is None:
         raise ServiceError("NoSuchEntity", f"Scope ARN: {arn} does not exist or is not attachable.")
 
@@ -255,7 +258,7 @@ def require_parsable_arn(arn: str) -> None:
 
 
 def find_account_policy(context: IamRequestContext, arn: str) -> ManagedPolicy | None:
-    """Return the managed policy with this ARN; None if the caller's account has none."""
+    """Return the managed policy with this ARN, or None if that policy does not exist in the caller's account."""
     match = next((policy for policy in context.store.policies if policy.arn == arn), None)
     return match if match is not None and match.account == context.signed_caller.account else None
 

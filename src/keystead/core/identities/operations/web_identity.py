@@ -53,9 +53,10 @@ def _assume_role_with_web_identity(context: IamRequestContext, request: AssumeRo
 def _authorize_web_identity(
     context: IamRequestContext, role: Identity, web_identity: WebIdentity, session_name: str
 ) -> None:
-    """Raise RejectedToken AccessDenied unless the trust policy allows the token's subject to assume the role.
+    """Check that the role's trust policy allows the token's subject to assume the role.
 
-    The message is the same as for a missing role, and reveals nothing about the trust policy.
+    Otherwise, raises RejectedToken with the error code AccessDenied. The message is the same as for a missing role, and
+    reveals nothing about the trust policy.
     """
     claims = web_identity.select_conditions(list_condition_keys(role.trust))
     condition_values: dict[str, ConditionValue] = {
