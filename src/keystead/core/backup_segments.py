@@ -69,7 +69,10 @@ class Segment(msgspec.Struct, frozen=True, array_like=True):
 
     @property
     def checkpoint(self) -> Checkpoint:
-        """The checkpoint of the newest change journal entry in this backup segment or an earlier one."""
+        """The position and hash of the last journal entry that has been backed up so far.
+
+        If this segment has no entries, that entry is in an earlier segment.
+        """
         return self.entries[-1].checkpoint if self.entries else self.after
 
 
@@ -84,7 +87,11 @@ def derive_stream_id(stream_key: bytes) -> str:
 
 
 def seal_segment(stream_key: bytes, number: int, segment: Segment, nonce: bytes) -> bytes:
-    """Encrypt a backup segment for storage under this number. ``nonce`` must be 16 fresh random bytes."""
+    """Encrypt a backup segment with ``stream_key``.
+
+    ``number`` is the segment's sequence number, and is authenticated with the content. ``nonce`` must be 16 fresh
+    random bytes.
+    """
     content = SEGMENT_CODEC.encode(segment)
     return (
         _SEGMENT_FORMAT_BYTE
@@ -94,7 +101,7 @@ def seal_segment(stream_key: bytes, number: int, segment: Segment, nonce: bytes)
 
 
 def open_segment(stream_key: bytes, number: int, stored: bytes) -> Segment:
-    """Decrypt the backup segment that was stored under this number; raises FormatError, SealError."""
+    """Decrypt the backup segment with the sequence number ``number``; raises FormatError, SealError."""
     if (
         stored[: len(_SEGMENT_FORMAT_BYTE)] != _SEGMENT_FORMAT_BYTE
         or not _HEADER_BYTES + OVERHEAD_BYTES <= len(stored) <= MAX_SEGMENT_BYTES

@@ -18,6 +18,7 @@ _DELAY_PER_CONNECTION_SECONDS: Final = 0.001
 """Accept delay for each connection by which a process exceeds the least busy one."""
 _MAX_ACCEPT_DELAY_SECONDS: Final = 0.005
 _OVERLOADED_ACCEPT_DELAY_SECONDS: Final = 0.01
+"""How long an overloaded process waits before it accepts a connection."""
 
 
 class ProcessLoad(msgspec.Struct, frozen=True):
@@ -30,7 +31,11 @@ class ProcessLoad(msgspec.Struct, frozen=True):
 
 
 def compute_accept_delay(own: ProcessLoad, others: Sequence[ProcessLoad]) -> float | None:
-    """Return the seconds to wait before accepting a new connection; None to leave it to other processes."""
+    """Return how many seconds this process should wait before it accepts a new connection.
+
+    Returns None if this process should not accept the connection at all, because only other processes can serve
+    requests.
+    """
     serving = [load for load in others if load.can_serve]
     if not serving:
         return 0.0

@@ -82,9 +82,10 @@ def should_stop_serving(hosts: Sequence[HostClockReport | None], database: Clock
 
 
 def find_skewed_hosts(hosts: Mapping[str, HostClockReport | None]) -> frozenset[str]:
-    """Return the names of the hosts whose clocks differ so much that they would reject requests authenticated here.
+    """Return the names of the hosts whose clocks differ too much from the local clock.
 
-    The result is empty if all responding hosts differ from this one, because then its own clock may be wrong.
+    Such a host would reject the requests that the local host has authenticated. If all responding hosts differ, the
+    local clock may be the wrong one, so the result is empty.
     """
     answered = {name: host for name, host in hosts.items() if host is not None}
     differing = frozenset(name for name, host in answered.items() if abs(host.offset.minimum_offset) > MAX_HOST_SKEW_MS)

@@ -98,9 +98,9 @@ def plan_membership_change(
     state: DomainState,
     responding: Collection[str],
 ) -> MembershipChange | None:
-    """Return the next change of etcd's membership, if one is needed.
+    """Decide which etcd member to remove, promote or add next; return None if no change is needed.
 
-    ``responding`` names the hosts that have just responded.
+    ``responding`` has the names of the hosts that are reachable right now. Only those hosts can be added.
     """
     host_members = [
         (host, next((candidate for candidate in members if candidate.belongs_to(host.introduction)), None))

@@ -46,7 +46,10 @@ class RotationBacklog(msgspec.Struct, frozen=True):
 
 
 class DomainProgressReader(Protocol):
-    """Reads the progress that coordinators and backups store in the repository. Methods may raise RepositoryError."""
+    """Reads the status of domain updates, rotations and backups from the database.
+
+    Methods may raise RepositoryError.
+    """
 
     async def list_versions(self, limit: int) -> Sequence[StoredDomainVersion]:
         """Return the most recently accepted versions of the domain, newest first."""
@@ -141,7 +144,10 @@ def _list_awaited_members(stored: StoredDomainVersion, before: DomainState, afte
 
 
 def estimate_rewrap_rate(before: Rotation, after: Rotation, elapsed: float, now: int) -> int:
-    """Return the keys rewrapped per second between two samples of a rotation, taken ``elapsed`` seconds apart."""
+    """Estimate how many keys per second a domain key rotation is re-encrypting.
+
+    ``before`` and ``after`` are two snapshots of the rotation, taken ``elapsed`` seconds apart.
+    """
     measured = round((after.rewrapped - before.rewrapped) / elapsed)
     if not after.limit or now - after.last_rewrap > _STALLED_AFTER_MS:
         return measured
@@ -172,6 +178,9 @@ def describe_rotation(
 
 
 def describe_backup(taken: int, needed: frozenset[DomainKeyId] | None, state: DomainState) -> extension.BackupOfDomain:
-    """Describe a backup: when it was taken, and whether the domain still has the keys needed to restore it."""
+    """Report when a backup was taken, and whether it can still be restored.
+
+    A backup can be restored as long as the security modules have all the domain keys that it depends on (``needed``).
+    """
     is_restorable = None if needed is None else needed <= {key.id for key in state.domain_keys}
     return extension.BackupOfDomain(taken_date=to_api_timestamp(taken), is_restorable=is_restorable)

@@ -53,10 +53,10 @@ class StrictCodec(Generic[T]):
         try:
             value = self._decoder.decode(encoded)
         except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
-            raise FormatError(f"not {self._name}") from None
+            raise FormatError(f"the data is not {self._name}") from None
         # Stops malleability: an attacker cannot append hidden fields, or give one value several digests.
         if self._write(value) != bytes(encoded):  # comparing a memoryview is 30 times slower
-            raise FormatError(f"not the canonical form of {self._name}")
+            raise FormatError(f"the data is not the canonical encoding of {self._name}")
         return value
 
 
@@ -117,10 +117,10 @@ class _ReadLimitedStream(BytesIO):
 
 
 def load_cbor(encoded: bytes, description: str, *, any_keys: bool = False) -> Any:  # noqa: ANN401, the caller converts it
-    """Decode a CBOR value; raises FormatError, which contains ``description`` but none of the data.
+    """Decode a CBOR value; raises FormatError, whose message contains ``description`` but none of the data.
 
-    Map keys must be strings or bytes unless ``any_keys`` is set. With other keys an attacker can force hash collisions
-    that make 4 MB take minutes, so callers that set it must limit the length.
+    Map keys must be strings or bytes unless ``any_keys`` is set. Other key types let an attacker force hash collisions,
+    so that decoding 4 MB takes minutes. A caller that sets ``any_keys`` must therefore limit the size of the input.
     """
     source = (
         BytesIO(encoded) if len(encoded) <= MAX_READ_CALLS_PER_CBOR_DOCUMENT else _ReadLimitedStream(encoded)
@@ -134,7 +134,7 @@ def load_cbor(encoded: bytes, description: str, *, any_keys: bool = False) -> An
             strict_hashable_types=not any_keys,
         )
     except (cbor2.CBORError, ValueError, TypeError, RecursionError, OverflowError):
-        raise FormatError(f"not {description}") from None
+        raise FormatError(f"the data is not {description}") from None
     # Trailing bytes could smuggle data that another parser would interpret.
     if source.tell() != len(encoded):
         raise FormatError(f"unexpected bytes after {description}")
@@ -163,16 +163,16 @@ class DocumentCodec(Generic[Document]):
         """Decode a document; raises FormatError unless the bytes are its canonical encoding."""
         # Bounds the memory and time that unauthenticated input can consume.
         if len(encoded) > MAX_DOCUMENT_BYTES:
-            raise FormatError(f"too long to be a {self._purpose}")
+            raise FormatError(f"the data is too long to be a {self._purpose}")
         loaded = load_cbor(encoded, f"a {self._purpose}")
         try:
             _, _, *fields = loaded
             value = msgspec.convert(fields, type=self._kind, builtin_types=(bytes,))
             same = self.encode(value) == encoded
         except (cbor2.CBORError, msgspec.ValidationError, ValueError, TypeError, RecursionError, OverflowError):
-            raise FormatError(f"not a {self._purpose}") from None
+            raise FormatError(f"the data is not a {self._purpose}") from None
         # Re-encoding also checks purpose and version, so a document signed for one purpose cannot be replayed as
         # another. It also stops an attacker from giving one document two hashes.
         if not same:
-            raise FormatError(f"not a {self._purpose} of version {self._version} in its one encoding")
+            raise FormatError(f"the data is not a canonically encoded {self._purpose} of version {self._version}")
         return value

@@ -14,7 +14,7 @@ import msgspec
 
 @unique
 class DurableStep(StrEnum):
-    """Every step that makes something durable."""
+    """The kinds of write that must survive a crash."""
 
     DECISION = "decision"
     """The coordinator stores its decision about a submitted token."""

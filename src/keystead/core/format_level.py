@@ -19,7 +19,10 @@ _FIRST_SCHEMA_REVISION_BY_LEVEL: Final = {2: "0007", 3: "0009", 4: "0010"}
 
 
 def get_level_of_schema_revision(revision: str) -> int:
-    """Return the format level of a database, given its oldest usable schema revision."""
+    """Return the format level (the version of the data formats) that a database schema revision belongs to.
+
+    To get the format level of a database, pass the oldest schema revision that the database is still compatible with.
+    """
     return max(
         (level for level, first in _FIRST_SCHEMA_REVISION_BY_LEVEL.items() if first <= revision),
         default=MIN_SUPPORTED_FORMAT_LEVEL,
@@ -27,12 +30,18 @@ def get_level_of_schema_revision(revision: str) -> int:
 
 
 def get_first_revision(level: int) -> str:
-    """Return the first schema revision of a format level, which must not be the oldest level."""
+    """Return the first database schema revision that belongs to a format level.
+
+    ``level`` must be greater than ``MIN_SUPPORTED_FORMAT_LEVEL``.
+    """
     return _FIRST_SCHEMA_REVISION_BY_LEVEL[level]
 
 
 def get_last_revision(level: int) -> str | None:
-    """Return the last schema revision of a format level; None for the newest level, which may get more."""
+    """Return the last database schema revision that belongs to a format level.
+
+    Returns None for the newest level, because further revisions may still be added to it.
+    """
     following = _FIRST_SCHEMA_REVISION_BY_LEVEL.get(level + 1)
     return None if following is None else f"{int(following) - 1:04}"
 
@@ -42,19 +51,24 @@ NONCE_RANDOM_BYTES: Final = 12
 can read.
 """
 _FORMAT_LEVEL_NONCE_MARKER: Final = b"ksl"
+"""Precedes the format level in a client's nonce, to tell it apart from the random nonce of version 0.1.0."""
 
 
 def build_nonce_with_level(random_bytes: bytes) -> bytes:
-    """Return the client's nonce for a connection, given NONCE_RANDOM_BYTES random bytes.
+    """Build the nonce that a client sends to a security module, ending in the newest format level that it can read.
 
-    As in TLS 1.3 (RFC 8446, section 4.1.3), the end of the nonce carries a signal that older peers ignore: version
-    0.1.0 accepts any 16 bytes, and sends random ones.
+    ``random_bytes`` must be CLIENT_NONCE_RANDOM_PART_BYTES long. The level is embedded in the nonce because older
+    modules then ignore it: version 0.1.0 accepts any 16 bytes, and sends random ones. TLS 1.3 uses the same technique
+    (RFC 8446, section 4.1.3).
     """
     return random_bytes + _FORMAT_LEVEL_NONCE_MARKER + bytes((MAX_SUPPORTED_FORMAT_LEVEL,))
 
 
 def parse_level_from_nonce(nonce: bytes) -> int:
-    """Return the newest format level that the client supports, which it signals in its nonce."""
+    """Return the newest version of the data formats (format level) that a security module's client can read.
+
+    The client advertises this level in the last bytes of the nonce that it sends when it connects.
+    """
     return nonce[-1] if nonce[NONCE_RANDOM_BYTES:-1] == _FORMAT_LEVEL_NONCE_MARKER else MIN_SUPPORTED_FORMAT_LEVEL
 
 
@@ -80,11 +94,14 @@ class PermittedFormatLevel:
         return level <= (self._level or MIN_SUPPORTED_FORMAT_LEVEL)
 
     def require(self, level: int) -> None:
-        """Raise NeedsHigherLevel unless the level is permitted, or NotReady if no coordinator has reported one yet."""
+        """Raise NeedsHigherLevel unless the module may already write data in the formats of ``level``.
+
+        Raises NotReady if no coordinator has reported the installation's format level yet.
+        """
         if self._level is None:
-            raise NotReady("this module has not received the format level from a coordinator yet")
+            raise NotReady("no coordinator has told this security module yet which data formats it may write")
         if not self.allows(level):
             raise NeedsHigherLevel(
-                "This needs a data format that processes of an earlier version cannot read. "
+                "This request needs a data format that earlier versions of Keystead cannot read. "
                 "Finish the upgrade of the service first: keystead upgrade finish"
             )

@@ -70,13 +70,16 @@ class LogDiskUsage(NamedTuple):
 
 
 class LockableDirectory(Disk, Protocol):
-    """A disk that one process at a time may change."""
+    """A directory that only one process at a time may change."""
 
     def lock(self, *, wait: bool = False) -> None:
-        """Lock the disk. If another process holds the lock, wait if ``wait`` is set, or else raise OperatorError."""
+        """Lock the directory.
+
+        If another process holds the lock, this method waits when ``wait`` is set, and raises OperatorError otherwise.
+        """
 
     def unlock(self) -> None:
-        """Unlock the disk."""
+        """Release the lock on the directory."""
 
 
 class AppendOnlyLog(Protocol):
@@ -86,13 +89,16 @@ class AppendOnlyLog(Protocol):
         """Return the number of the newest file; 0 if there is none."""
 
     def read(self, number: int, start: int = 0, size: int = -1) -> bytes:
-        """Return the content of a file, which may end in extra zeros, or up to ``size`` bytes from ``start``."""
+        """Read up to ``size`` bytes of a log file, starting at offset ``start``. By default, read the whole file.
+
+        The file may be padded with zeros at the end.
+        """
 
     def start_file(self, number: int, content: bytes) -> None:
-        """Start a new log file with this content, atomically and durably. Later appends go to this file.
+        """Create a new log file with this content, atomically and durably. Later appends go to the new file.
 
-        This also makes the end of the previous file durable, after its last successful ``append``. Raises
-        NotWrittenDown if the disk is full or broken.
+        The previous file is finalized durably, and ends with its last successful ``append``. If the disk is full or
+        broken, the audit write error ``NotWrittenDown`` is raised.
         """
 
     def resume_at(self, number: int, end: int) -> None:
@@ -102,14 +108,17 @@ class AppendOnlyLog(Protocol):
         """
 
     def append(self, content: bytes) -> None:
-        """Append to the newest file durably.
+        """Append to the newest log file, and wait until the data is on disk.
 
-        Raises NotWrittenDown if the disk is full or broken. The end of the file is undefined then, and the caller must
-        begin another file.
+        If the disk is full or broken, the audit write error ``NotWrittenDown`` is raised. The file may then end in
+        partial data, so the caller must start a new file.
         """
 
     def remove(self, number: int) -> None:
-        """Delete a file durably, but never the newest; raises NotWrittenDown if the disk is broken."""
+        """Durably delete a log file other than the newest one.
+
+        If the disk is broken, the audit write error ``NotWrittenDown`` is raised.
+        """
 
     def get_disk_usage(self) -> LogDiskUsage:
         """Return the number of the oldest log file, and the used and free disk space."""

@@ -17,7 +17,6 @@ _RANDOM_BITS_MASK: Final = int("ffffffffffff0fff3fffffffffffffff" * _IDS_PER_BAT
 _VERSION_AND_VARIANT_BITS: Final = int("00000000000040008000000000000000" * _IDS_PER_BATCH, 16)
 _UUID_GROUPS: Final = Struct("8s4s4s4s12s")
 """Splits hexadecimal digits into the hyphen-separated groups of a UUID."""
-_EVENT_ID_UUID5_NAME: Final = "event"
 
 
 class RequestIdGenerator:
@@ -47,4 +46,4 @@ def format_request_id(request_id: bytes) -> bytes:
 
 def derive_event_id(request_id: bytes) -> str:
     """Return the CloudTrail event id of a request, a name-based UUID (RFC 9562, section 5.5)."""
-    return str(uuid5(UUID(bytes=request_id), _EVENT_ID_UUID5_NAME))
+    return str(uuid5(UUID(bytes=request_id), "event"))

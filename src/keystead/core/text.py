@@ -31,12 +31,15 @@ def decode_text(content: bytes) -> str:
     except UnicodeDecodeError as error:
         before = octets[: error.start].decode(encoding)
         raise FormatError(
-            f"{describe_position(before, len(before))} is not valid {encoding[:6].upper()}: save it as UTF-8"
+            f"{describe_position(before, len(before))} is not valid {encoding[:6].upper()}: save the file as UTF-8"
         ) from None
 
 
 def to_utf8(content: bytes) -> bytes:
-    """Return the text in UTF-8 without a byte-order mark, for libraries that require it. Other content is unchanged."""
+    """Convert a text file's content to UTF-8 without a byte-order mark, for libraries that require that encoding.
+
+    Content that cannot be decoded as text is returned unchanged.
+    """
     try:
         return decode_text(content).encode()
     except FormatError:
@@ -51,7 +54,10 @@ def describe_position(text: str, index: int) -> str:
 
 
 def find_lookalike(text: str) -> str:
-    """Return the position of the first invisible or misleading character; empty if there is none."""
+    """Describe where the first invisible or misleading character is, as in "line 2, column 3".
+
+    Returns an empty string if the text has no such character.
+    """
     import unicodedata  # noqa: PLC0415  # as below
 
     for found in _NON_ASCII_OR_CONTROL_PATTERN.finditer(text):

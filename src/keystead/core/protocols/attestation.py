@@ -82,7 +82,7 @@ def parse_attestation_document(document: bytes) -> AttestationDocument:
         or type(signature) is not bytes
     ):
         raise FormatError(
-            "the attestation document must be a COSE_Sign1 structure whose only header is the ES384 algorithm"
+            "the attestation document must be a COSE_Sign1 structure with alg set to ES384 and no other headers"
         )
     try:
         content = msgspec.convert(

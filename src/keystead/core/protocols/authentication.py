@@ -78,7 +78,7 @@ class AuthenticatedRequest(msgspec.Struct, frozen=True, gc=False):
 
 
 class AuthenticationBatch(msgspec.Struct, frozen=True, array_like=True, tag=3):
-    """Requests to authenticate. The response is a ``VerdictBatch`` with the same number."""
+    """Requests to authenticate. The response is an ``AuthenticationResultBatch`` with the same number."""
 
     number: int
     requests: tuple[AuthenticationRequest, ...]
@@ -120,7 +120,7 @@ class StorageRequest(msgspec.Struct, frozen=True, array_like=True, gc=False, kw_
 
 
 class StorageBatch(msgspec.Struct, frozen=True, array_like=True, tag=7):
-    """Requests from the storage service's clients. The response is a ``VerdictBatch`` with the same number."""
+    """S3 requests to authorize. The response is an ``AuthenticationResultBatch`` with the same number."""
 
     number: int
     requests: tuple[StorageRequest, ...]
@@ -140,7 +140,7 @@ class KmipRequest(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class KmipBatch(msgspec.Struct, frozen=True, array_like=True, tag=17):
-    """Requests from the KMIP service. The response is a ``VerdictBatch`` with the same number."""
+    """Requests from the KMIP service. The response is an ``AuthenticationResultBatch`` with the same number."""
 
     number: int
     requests: tuple[KmipRequest, ...]
@@ -163,7 +163,7 @@ class AllowVerdict(msgspec.Struct, frozen=True, array_like=True, tag="p", gc=Fal
     """The verdict for a storage request that is authentic and authorized."""
 
     voucher: Annotated[int, msgspec.Meta(ge=0)]
-    """Index into ``VerdictBatch.vouchers``."""
+    """Index into ``AuthenticationResultBatch.vouchers``."""
     account: AccountId
     """The client's account."""
     region: Region
@@ -179,7 +179,7 @@ class AuthenticatedVerdict(msgspec.Struct, frozen=True, array_like=True, tag="y"
 
     proof: bytes
     voucher: Annotated[int, msgspec.Meta(ge=0)]
-    """Index into ``VerdictBatch.vouchers``, which selects the encrypted key that modules need to verify the proof."""
+    """Index into ``AuthenticationResultBatch.vouchers``: the encrypted key that modules need to verify the proof."""
     account: AccountId
     region: Region
     """The region whose modules can verify the proof."""
@@ -413,7 +413,10 @@ def decode_message_to_front_end(message: Buffer) -> ToFrontEnd:
 
 
 def decode_message_to_peer_service(message: Buffer) -> ToOtherService:
-    """Decode a message sent to an authentication service that requested the identity store; raises FormatError."""
+    """Decode a message that one authentication service receives from another; raises FormatError.
+
+    The receiver is the service that has requested the identity store or its key.
+    """
     return _peer_codec.decode(message)
 
 

@@ -120,7 +120,11 @@ ROTATION_COMMAND_CODEC: Final[encoding.StrictCodec[RotationCommand]] = encoding.
 def sign_rotation_command(
     status: RotationStatus, action: RotationAction, operator: OperatorId, key: OperatorKey, limit: int = 0
 ) -> RotationCommandRequest:
-    """Sign a command that controls the domain key rotation in ``status``, or begins the next one."""
+    """Build and sign an operator's command for a domain key rotation.
+
+    ``status`` describes the latest rotation. The action BEGIN starts a new rotation, and all other actions apply to the
+    latest one.
+    """
     number, orders = (status.number + 1, 0) if action is RotationAction.BEGIN else (status.number, status.orders)
     written = ROTATION_COMMAND_CODEC.encode(RotationCommand(1, status.domain, number, orders, action, limit))
     return RotationCommandRequest(written, operator, key.sign(ROTATION_SIGNATURE_NAMESPACE, written))

@@ -48,11 +48,11 @@ def verify_database_host_announcement(encoded: bytes, name: str, state: DomainSt
     # A compromised link service alone must not be able to add its own server to the database cluster.
     signer = state.get_operators_with(Permission.CARRY).get(introduction.signer)
     if signer is None:
-        raise NotPermitted("the database server announcement is not signed by a coordinator of the domain")
+        raise NotPermitted(f"host {name} sent database settings that are not signed by a trusted coordinator")
     HOST_ANNOUNCEMENT_CODEC.verify(signer.public.ed25519, encoded)
     # Stops the replay of a genuine introduction from another host or domain.
     if (introduction.domain, introduction.name) != (state.domain, name):
-        raise FormatError("the database server announcement is for another host or domain")
+        raise FormatError(f"host {name} sent database settings that belong to another host or domain")
     # Stops a host from presenting certificates that impersonate another host or database user.
     require_subject(introduction.server_certificate, introduction.signer.hex(), SERVER_CERTIFICATE_COMMON_NAME)
     require_subject(introduction.client_certificate, introduction.signer.hex(), DATABASE_CLIENT_USER)

@@ -76,7 +76,7 @@ class KeyStoreResponse(msgspec.Struct, frozen=True, array_like=True, kw_only=Tru
 
 
 class KeyBinding(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """A customer's key, and the key in a key store that it is bound to."""
+    """A KMS key, and the key in a custom key store that backs it."""
 
     resource: str
     """ARN of the customer's key."""
@@ -85,7 +85,7 @@ class KeyBinding(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class BindingStatus(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """The state of the customer's key in a binding."""
+    """The state of a KMS key whose material is in a custom key store."""
 
     binding: KeyBinding
     fate: BoundKeyState
@@ -158,8 +158,8 @@ def is_idempotent(encoded: bytes) -> bool:
 
 
 def parse_key_bindings_to_report(encoded: bytes) -> tuple[KeyBinding, ...]:
-    """Return the KMS keys whose state the key store service wants to know next, from its ``reconcile`` response.
+    """Parse the key store service's ``reconcile`` response, which lists the KMS keys to check next.
 
-    Does not verify the response's signature. The front end uses this to look up the records of these keys.
+    The response's signature is not verified. The front end uses this function to look up the records of these keys.
     """
     return KEY_BINDINGS_CODEC.decode(_response_codec.decode(encoded).content)

@@ -58,7 +58,7 @@ class FetchVersionRequest(msgspec.Struct, frozen=True, array_like=True, tag=2):
 
 
 class FetchVersionResponse(msgspec.Struct, frozen=True, array_like=True, tag=3):
-    """The response to FetchVersionRequest: a domain token, and the members' signed promises to install it."""
+    """The response to DomainVersionRequest: a domain token, and the members' signed promises to install it."""
 
     version: Version
     token: bytes

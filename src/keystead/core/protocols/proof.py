@@ -4,10 +4,10 @@ The authentication service creates a proof for each request that it has verified
 module can verify that the customer requested exactly this operation. The front end in between cannot create a proof,
 use it for another body or use it after its expiry, and no other front end can use it.
 
-A proof consists of a fixed-size header about the individual request, the *shared claims* as a MessagePack array, and an
+A proof consists of a fixed-size header about the individual request, the *caller claims* as a MessagePack array, and an
 HMAC-SHA-256 over both under the *proof key*. That key is derived from the authentication service's session key, which
-modules get in encrypted form as the *voucher*. Repeated requests have the same shared claims, so both sides cache their
-encoding.
+modules get in encrypted form as the *voucher*. Repeated requests have the same caller claims, so both sides cache their
+encoding, and the specification calls them *shared claims*.
 
 If the client signed with a private key, the proof also contains that signature, which the module verifies too
 (``spec/signed-requests.md``).
@@ -49,13 +49,13 @@ _SIGNATURE_LENGTH_BYTES: Final = 2
 _TAG_BYTES: Final = 32
 MAX_CACHED_CLAIMS: Final = 1024
 MAX_CACHED_CLAIMS_BYTES: Final = 2048
-"""Shared claims of this size or more are not cached, which bounds the memory use."""
+"""Caller claims of this size or more are not cached, which bounds the memory use."""
 
 
 VIA_SERVICE_CONDITION_KEY: Final = "kms:viaservice"
-"""The condition key in ``SharedClaims.context`` that names the service acting on the customer's behalf."""
+"""The condition key in ``CallerClaims.context`` that names the service acting on the customer's behalf."""
 SESSION_ORIGIN_CONTEXT_KEY: Final = "session-origin"
-"""The entry of ``SharedClaims.context`` that identifies who started the role chain.
+"""The entry of ``CallerClaims.context`` that identifies who started the role chain.
 
 It is ``issuer|subject`` of a verified token, or the unique id of a user or role. Modules record it in the audit trail.
 It is not a condition key.
@@ -149,7 +149,7 @@ class SharedClaims(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 def _strip_tag_key(condition_key: str) -> str:
-    """Return the condition key without the part after its slash, as ``CREDENTIAL_CONDITION_KEYS`` lists it."""
+    """Remove the tag key from a condition key: ``aws:principaltag/team`` becomes ``aws:principaltag/``."""
     prefix, slash, _ = condition_key.partition("/")
     return prefix + slash
 
@@ -172,7 +172,10 @@ _encoder: Final = msgspec.msgpack.Encoder()
 
 
 def _encode_claims_array(shared_claims: SharedClaims) -> bytes:
-    """Encode shared claims as an array. An empty default key is omitted, because version 0.1 lacks that field."""
+    """Encode the claims about a caller as a MessagePack array.
+
+    The last field, the caller's default KMS key, is omitted if it is empty, because version 0.1 lacks that field.
+    """
     array = _encoder.encode(shared_claims)
     return array if shared_claims.default_key else bytes((array[0] - 1,)) + array[1:-1]
 
@@ -198,7 +201,10 @@ def get_proof_id(proof: bytes) -> bytes:
 
 
 def get_encoded_shared_claims(proof: bytes) -> bytes:
-    """Return the part of a proof of authentication that names the caller, operation and context, still encoded."""
+    """Return the raw bytes of the caller claims in an authentication proof, without decoding them.
+
+    These claims identify the caller, the operation and the request context.
+    """
     start = _HEADER_BYTES if proof[0] == PROOF_VERSION else _find_signature_end(proof)
     return proof[start:-_TAG_BYTES]
 
@@ -236,10 +242,12 @@ class AuthenticationProofIssuer:
 
 
 def verify_proof(mac: Mac, proof: bytes, audience: OperatorId, body: Buffer, now: int) -> Claims:
-    """Verify the authentication service's proof of a request with the proof key ``mac``, and return its claims.
+    """Verify the authentication service's proof that a client signed this request, and return the claims in it.
 
-    ``audience`` is the operator in whose session the proof arrived. Raises ProofForged, ProofExpired, WrongAudience,
-    WrongBody, WrongSignature, or FormatError if an authentic proof has another format.
+    ``mac`` holds the key that the proof must be authenticated with. ``audience`` is the id of the service that
+    presented the proof, which must be the service that it was issued to. Raises ProofForged, ProofExpired,
+    WrongAudience, WrongBody or WrongSignature. Raises FormatError if the proof is authentic but has an unsupported
+    format.
     """
     try:
         # Stops a front end from forging or altering a proof. Nothing is parsed before this check.
@@ -267,7 +275,7 @@ def verify_proof(mac: Mac, proof: bytes, audience: OperatorId, body: Buffer, now
 
 
 def _verify_client_signature(proof: bytes, claims: Claims, now: int) -> Claims:
-    """Verify that the client signed exactly this request, and return the claims with the signature's content.
+    """Verify that the client signed exactly this request, and return the claims with their ``signed`` field set.
 
     Checking the body is not enough. A DescribeKey body is also valid for ShredKey, so a compromised authentication
     service could claim a different action than the client signed.

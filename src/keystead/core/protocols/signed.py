@@ -25,7 +25,7 @@ class ModuleMessage(Protocol):
 
     @property
     def expires(self) -> int:
-        """When this message expires, together with the customer's request, in milliseconds since the Unix epoch."""
+        """The expiry time in milliseconds since the Unix epoch. It equals that of the customer's request."""
 
 
 M = TypeVar("M", bound=ModuleMessage)
@@ -53,7 +53,7 @@ class SignedCodec(Generic[T]):
     def decode(self, encoded: bytes) -> T:
         """Decode without verifying the signature; raises FormatError."""
         if encoded[:1] != _VERSION:
-            raise FormatError(f"not {self.name} of this version")
+            raise FormatError(f"the data is not {self.name}, or has an unsupported format version")
         return self._codec.decode(encoded[1:-ED25519_SIGNATURE_BYTES])
 
     def verify(self, ed25519: bytes, encoded: bytes) -> None:
@@ -75,7 +75,7 @@ def verify_module_message(codec: SignedCodec[M], encoded: bytes, members: Mappin
     ed25519 = members.get(message.module)
     # A removed module, or a stolen recovery member, must not be able to sign.
     if ed25519 is None:
-        raise NotAMember(f"{codec.name} is not from an active member of the domain")
+        raise NotAMember(f"the sender of {codec.name} is not one of the active security modules")
     # The front end relays the message, and could otherwise forge or alter it.
     codec.verify(ed25519, encoded)
     # Limits the replay of a captured message to the time for which the customer's request is valid.

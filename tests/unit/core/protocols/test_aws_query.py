@@ -97,7 +97,10 @@ def test_a_form_with_two_readings_or_none_is_refused(body: bytes, code: str) -> 
         (b"&RoleArn=" + ROLE.encode() + b"&RoleSessionName=ab&DurationSeconds=x", "Member must be a number"),
         (b"&RoleArn=" + ROLE.encode() + b"&RoleSessionName=ab&Tags.member.1.Key=a", "null at 'tags.1.member.value'"),
         (b"&RoleArn=" + ROLE.encode() + b"&RoleSessionName=ab&Policies=a", "AssumeRole has no parameter Policies."),
-        (b"&RoleArn=" + ROLE.encode() + b"&RoleSessionName=ab&PolicyArns=null", "A number or a list must not be null."),
+        (
+            b"&RoleArn=" + ROLE.encode() + b"&RoleSessionName=ab&PolicyArns=null",
+            "Numeric parameters and list parameters must not have the value 'null'.",
+        ),
     ],
 )
 def test_parameters_are_those_of_the_service_model(given: bytes, message: str) -> None:

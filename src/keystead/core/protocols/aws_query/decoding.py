@@ -150,7 +150,7 @@ def convert_parameters(form: QueryForm, shape: type[S]) -> S:
         errors = "error" if len(clauses) == 1 else "errors"
         raise build_validation_error(f"{len(clauses)} validation {errors} detected: {'; '.join(clauses)}") from None
     if len(request.list_present_members()) < len(given):  # msgspec treats the string "null" as a missing number or list
-        raise build_validation_error("A number or a list must not be null.")
+        raise build_validation_error("Numeric parameters and list parameters must not have the value 'null'.")
     return request
 
 

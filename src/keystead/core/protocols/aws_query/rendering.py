@@ -87,12 +87,12 @@ def translate_authentication_error_code(code: str) -> str:
 
 
 def get_error_status(name: str) -> int:
-    """Return the HTTP status of an error, by its name in this protocol."""
+    """Return the HTTP status for an STS or IAM error code, such as ``AccessDenied``."""
     return _ERROR_STATUSES.get(name, HTTPStatus.INTERNAL_SERVER_ERROR.value)
 
 
 def render_error(service: str, name: str, message: str | None, request_id: str) -> bytes:
-    """Return the body of an error, by its name in this protocol."""
+    """Return the XML body of an error response. ``name`` is an STS or IAM error code, such as ``AccessDenied``."""
     fault = "Sender" if get_error_status(name) < HTTPStatus.INTERNAL_SERVER_ERROR else "Receiver"
     error = {"Type": fault, "Code": name, "Message": message or ""}
     return _encode_document(service, "ErrorResponse", {"Error": error, "RequestId": request_id})

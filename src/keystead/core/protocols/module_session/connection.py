@@ -57,8 +57,8 @@ class SessionOwner(msgspec.Struct, frozen=True, kw_only=True):
 class ModuleSideConnection:
     """Verifies the frames that arrive on a connection. Holds the frame keys while attached, never the session key.
 
-    It performs no I/O. The caller sends the greeting and calls ``attach`` for the operator's first message. It then
-    calls ``open`` for each request frame and ``seal`` for each response, in the same order, and ``end`` when the
+    It performs no I/O. The caller sends the greeting and calls ``attach_session`` for the operator's first message. It
+    then calls ``open`` for each request frame and ``seal`` for each response, in the same order, and ``close`` when the
     channel closes.
     """
 
@@ -91,17 +91,18 @@ class ModuleSideConnection:
         return AttachResponse(owner.expires)
 
     def open(self, frame: Buffer, operators: Container[OperatorId], now: int) -> tuple[OperatorId, bytearray]:
-        """Return the sender of a frame and its content, which the caller wipes.
+        """Decrypt a request frame, and return the sender's id and the plaintext. The caller must wipe the plaintext.
 
-        ``operators`` are the operators that the domain currently lists. Raises NotAttached, SessionExpired and
-        UnknownOperator. Errors of ``FrameReceiver.open`` pass through. Any error closes the connection permanently.
+        ``operators`` are the operators that the domain currently lists. Raises NotAttached if the connection has no
+        session, SessionExpired, UnknownOperator, and the errors of ``FrameReceiver.open``. Any error closes the
+        connection permanently.
         """
         try:
             owner, frames = self._require_attached_session()
             _check_expiry(owner, now)
             # Checked for every frame, so that a removed operator is locked out before its session expires.
             if owner.operator not in operators:
-                raise UnknownOperator("the operator is no longer installed")
+                raise UnknownOperator("the operator who owns this session has been removed from the domain")
             content = frames.receiver.open(frame)
         except BaseException:
             self._discard_session(ConnectionTransition.REFUSAL)
@@ -109,7 +110,10 @@ class ModuleSideConnection:
         return owner.operator, content
 
     def seal(self, content: Buffer) -> bytes:
-        """Encrypt the response to the oldest pending request, and return it as a frame; raises NotAttached."""
+        """Encrypt the response to the oldest pending request, and return it as a frame.
+
+        Raises NotAttached if the connection has no session.
+        """
         _, frames = self._require_attached_session()
         return frames.sender.seal(content)
 

@@ -112,10 +112,15 @@ class FrameReceiver:
         self._next_sequence = 0
 
     def open(self, frame: Buffer) -> bytearray:
-        """Return the content, which the caller wipes.
+        """Decrypt the next frame and return its plaintext, which the caller must wipe.
 
-        Raises, in this order: FormatError, ReflectedFrame, WrongModule, WrongIncarnation, WrongConnection,
-        ReplayedFrame, ReorderedFrame, ForgedFrame.
+        The checks run in this order:
+
+        - FormatError if the header is malformed.
+        - ReflectedFrame if the frame was made for the opposite direction.
+        - WrongModule, WrongIncarnation or WrongConnection if it was made for another module, process or connection.
+        - ReplayedFrame or ReorderedFrame if its sequence number is not the next one.
+        - ForgedFrame if it fails authentication.
         """
         frame = memoryview(frame)
         header = self._header + self._next_sequence.to_bytes(8, "big")
@@ -155,12 +160,15 @@ class FrameEndpoint(msgspec.Struct, frozen=True):
 
 
 def create_operator_endpoint(session_key: Buffer, route: ConnectionIdentity) -> FrameEndpoint:
-    """Create the client side of an encrypted connection, which sends requests to a module."""
+    """Set up encryption for the client's end of a connection. The client sends requests and receives responses."""
     return _create_endpoint(session_key, route, Direction.REQUEST, Direction.RESPONSE)
 
 
 def create_module_endpoint(session_key: Buffer, route: ConnectionIdentity) -> FrameEndpoint:
-    """Create the module's side of an encrypted connection, which sends responses."""
+    """Set up encryption for the security module's end of a connection.
+
+    The module receives requests and sends responses.
+    """
     return _create_endpoint(session_key, route, Direction.RESPONSE, Direction.REQUEST)
 
 

@@ -152,9 +152,10 @@ def create_hello(
     nonce: bytes,
     now: int,
 ) -> PendingHandshake:
-    """Create the hello message that replies to a module's greeting, and the state to finish the handshake.
+    """Create the client's request for a session (the hello message), and return it with the handshake state.
 
-    Generate ``ephemeral`` and the 16-byte ``nonce`` for each call. Raises NoDomain if the module has no domain, and
+    ``greeting`` is the first message that the module sent on this connection. The caller must generate a new
+    ``ephemeral`` key and a new 16-byte ``nonce`` for each call. Raises NoDomain if the module has no domain, and
     WrongDomain if it belongs to another one.
     """
     if greeting.domain is None:
@@ -178,17 +179,21 @@ def create_hello(
 
 
 def verify_hello(hello: bytes, greeting: Greeting, operators: Mapping[OperatorId, bytes], now: int) -> VerifiedHello:
-    """Verify a hello on the connection that began with this greeting.
+    """Verify a client's request for a session (the hello message).
 
-    ``operators`` has the Ed25519 public keys of the domain's operators. Raises, in this order: FormatError,
-    UnknownOperator, SignatureError, WrongDomain, WrongModule, WrongIncarnation, WrongConnection, and HelloRefused if
-    the timestamp is too far off.
+    ``greeting`` is the first message that the module sent on this connection, and the request must repeat its values.
+    ``operators`` has the Ed25519 public keys of the domain's operators. The checks run in this order:
+
+    - FormatError, UnknownOperator or SignatureError if the request is malformed or not authentic.
+    - WrongDomain, WrongModule, WrongIncarnation or WrongConnection if it was made for another domain, module, process
+      or connection.
+    - HelloRefused if its timestamp is too far off.
     """
     payload, signature = _split_signature(hello)
     request = _HELLO_CODEC.decode(payload[len(_VERSION_PREFIX) :])
     operator = operators.get(request.operator)
     if operator is None:
-        raise errors.UnknownOperator("the operator is not listed in the installed domain token")
+        raise errors.UnknownOperator("the client's signing key is not registered in this module's domain")
     # Stops anyone from getting an operator's session by substituting their own ephemeral key.
     verify_ed25519(operator, Label.SESSION_HELLO, payload, signature)
     # The next four checks stop the replay of a recorded hello on any other connection.
@@ -197,7 +202,9 @@ def verify_hello(hello: bytes, greeting: Greeting, operators: Mapping[OperatorId
     if request.module != greeting.module:
         raise errors.WrongModule("the handshake request is for another module")
     if request.incarnation != greeting.incarnation:
-        raise errors.WrongIncarnation("the handshake request is for another run of this module's process")
+        raise errors.WrongIncarnation(
+            "the handshake request was not made for this process: the module may have restarted"
+        )
     if request.connection_nonce != greeting.connection_nonce:
         raise errors.WrongConnection("the handshake request is for another connection")
     # Rejects a hello that was held back, and detects clocks that disagree too much for expiry times to work.
@@ -227,7 +234,7 @@ def create_accept_message(
 def _split_signature(signed: bytes) -> tuple[bytes, bytes]:
     payload, signature = signed[:-_SIGNATURE_BYTES], signed[-_SIGNATURE_BYTES:]
     if payload[: len(_VERSION_PREFIX)] != _VERSION_PREFIX:
-        raise errors.FormatError("not a handshake message of this version")
+        raise errors.FormatError("the handshake message is malformed or has an unsupported protocol version")
     return payload, signature
 
 

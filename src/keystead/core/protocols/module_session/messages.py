@@ -332,7 +332,7 @@ class InstallationResponse(msgspec.Struct, frozen=True, array_like=True, tag=6):
 
 
 class SessionResponse(msgspec.Struct, frozen=True, array_like=True, tag=7):
-    """The module's signed accept message, for ``PendingHandshake.verify_accept``."""
+    """The module's signed accept message, for ``PendingHandshake.verify_response``."""
 
     accept: bytes
 
@@ -591,7 +591,7 @@ def encode_changes_for_signing(incarnation: bytes, after: int, response: Forward
 
 
 def encode_call(number: int, request: Request) -> bytes:
-    """Encode a call as a control message."""
+    """Encode a request to a security module as a control message. The module's reply repeats ``number``."""
     return _CONTROL_MESSAGE_PREFIX + _CALL_CODEC.encode(Call(number, request))
 
 
@@ -613,11 +613,11 @@ def decode_reply(message: Buffer) -> Reply:
 def get_message_kind(message: Buffer) -> int:
     """Return CONTROL_MESSAGE_TYPE or FRAME_MESSAGE_TYPE; raises FormatError if the first byte is neither."""
     if len(message) == 0 or message[0] not in {CONTROL_MESSAGE_TYPE, FRAME_MESSAGE_TYPE}:
-        raise FormatError("not a message of the module session protocol")
+        raise FormatError("the message is empty, or its first byte is not a known message type")
     return message[0]
 
 
 def _strip_prefix(message: Buffer) -> Buffer:
     if bytes(message[: len(_CONTROL_MESSAGE_PREFIX)]) != _CONTROL_MESSAGE_PREFIX:
-        raise FormatError("not a control message of this version")
+        raise FormatError("the message is not a control message, or has an unsupported protocol version")
     return memoryview(message)[len(_CONTROL_MESSAGE_PREFIX) :]

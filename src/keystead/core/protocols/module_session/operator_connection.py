@@ -96,7 +96,7 @@ class OperatorSideConnection:
     """Encodes calls and frames, and verifies incoming messages. Holds the frame keys while attached.
 
     It performs no I/O. The caller passes every incoming message to ``receive``, and sends the bytes that the other
-    methods return. It may use ``encode_call`` and ``attach`` after the GreetingEvent, and ``seal`` after the
+    methods return. It may use ``encode_call`` and ``attach_session`` after the GreetingEvent, and ``seal`` after the
     AttachResponse.
     """
 
@@ -114,9 +114,10 @@ class OperatorSideConnection:
         return encode_call(self._last_call, request)
 
     def attach(self, session: Session, client_nonce: bytes) -> bytes:
-        """Return the message that attaches a session. ``client_nonce`` is 16 new random bytes.
+        """Return the message that asks the module to use this session for the connection.
 
-        Raises FormatError before the greeting, or if a session is attached already.
+        ``client_nonce`` is 16 new random bytes. Raises FormatError if the module has not sent its first message (the
+        greeting) yet, or if the connection already has a session.
         """
         if self.greeting is None:
             raise FormatError("the module has not sent its greeting")
@@ -127,16 +128,22 @@ class OperatorSideConnection:
         return self.encode_call(Attach(session.operator, session.operator_key_token, client_nonce))
 
     def seal(self, content: Buffer) -> bytes:
-        """Encrypt the content as a request frame; raises NotAttached, SessionExpired."""
+        """Encrypt a request for the security module, and return it as a frame.
+
+        Raises NotAttached if the connection has no session yet, and SessionExpired.
+        """
         if self._frames is None or self.state is not OperatorConnectionState.ATTACHED:
             raise NotAttached("no session is attached to this connection")
         return self._frames.sender.seal(content)
 
     def receive(self, message: Buffer) -> ConnectionEvent:
-        """Return the event for a message. A protocol violation raises a Refusal; the caller must then disconnect."""
+        """Decode a message from the security module into a greeting, reply, response or rejection event.
+
+        Raises a Refusal if the message violates the protocol. The caller must then disconnect.
+        """
         if get_message_kind(message) == FRAME_MESSAGE_TYPE:
             if self._frames is None or self.state is not OperatorConnectionState.ATTACHED:
-                raise NotAttached("a frame came before a session was attached")
+                raise NotAttached("the module sent an encrypted message before the connection had a session")
             return FrameResponseEvent(self._frames.receiver.open(message))
         reply = decode_reply(message)
         if reply.number == UNSOLICITED_CALL_NUMBER:
@@ -169,5 +176,5 @@ class OperatorSideConnection:
     def _transition(self, event: OperatorConnectionEvent) -> None:
         after = TRANSITIONS.get((self.state, event))
         if after is None:
-            raise FormatError(f"unexpected {event.value} while the connection is {self.state.value}")
+            raise FormatError(f"the event '{event.value}' is not allowed in the connection state '{self.state.value}'")
         self.state = after

@@ -102,14 +102,17 @@ def decode_rewrap_response(content: Buffer) -> RewrapResponse:
 
 
 def encode_usage_request() -> bytes:
-    """Return the content of a request for usage counters."""
+    """Encode the request that asks a security module how often it has used each domain key."""
     return bytes((USAGE_FRAME_TYPE,))
 
 
 def decode_usage_request(content: Buffer) -> None:
-    """Raise FormatError unless this is a request for usage counters."""
+    """Raise FormatError unless ``content`` is a valid request for the domain keys' usage counters.
+
+    The request has no parameters, so there is nothing to return.
+    """
     if len(strip_content_type_byte(USAGE_FRAME_TYPE, content)) > 0:
-        raise FormatError("not a request for usage counters")
+        raise FormatError("the request for domain key usage counters has unexpected trailing bytes")
 
 
 def encode_usage_response(usages: tuple[DomainKeyUsage, ...]) -> bytes:

@@ -130,18 +130,20 @@ def get_content_kind(content: Buffer) -> int:
 
 
 def strip_content_type_byte(kind: int, content: Buffer) -> memoryview:
-    """Return the content without its first byte; raises FormatError if it is of another kind."""
+    """Check that the first byte of a decrypted message equals ``kind``, and return the remaining bytes.
+
+    Raises FormatError if the first byte differs.
+    """
     if get_content_kind(content) != kind:
         raise FormatError("the frame contains an unexpected kind of message")
     return memoryview(content)[1:]
 
 
 def pack_requests_into_frame(requests: Iterable[tuple[WorkItem, bytes]], max_bytes: float = inf) -> RequestFrame:
-    """Pack requests into one message for a module.
+    """Combine several KMS requests into one message for a security module.
 
-    Each is paired with the encrypted key (voucher) that verifies its proof.
-
-    Packing stops before the size exceeds about ``max_bytes``, but includes at least one item.
+    Each request comes with the encrypted key that the module needs to check that the request was authenticated.
+    Requests are added until the message would exceed about ``max_bytes``. The first request is always included.
     """
     vouchers: dict[bytes, int] = {}
     records: list[KeyRecord] = []
@@ -179,10 +181,13 @@ def resume_batch(batch: WorkItem, done: int) -> WorkItem:
 
 
 def read_batch_progress(key_store_responses: KeyStoreResponses, items: int) -> int:
-    """Return how many of a batch's items are finished; raises FormatError if none would be left."""
+    """Return how many items of a batch request have already been processed.
+
+    ``items`` is the size of the batch. Raises FormatError if the count is malformed, or says that all items are done.
+    """
     done = int.from_bytes(key_store_responses[0], "big") if key_store_responses else 0
     if len(key_store_responses) > 1 or done >= items:
-        raise FormatError("the batch is already finished, or its progress is malformed")
+        raise FormatError("the batch cannot be resumed, because its count of finished items is invalid")
     return done
 
 
@@ -205,10 +210,11 @@ def decode_request_frame(content: Buffer) -> RequestFrame:
 
 
 def encode_response_frame(outcomes: ResponseFrame) -> bytearray:
-    """Return the content of a response frame, in a buffer that the module wipes after encrypting it.
+    """Encode the results of KMS requests into a buffer, which the module wipes after encrypting it.
 
-    Bodies in a ``bytearray`` are secret. The encoder leaves copies behind when it grows its buffer, so it is given
-    zeros instead of these bodies. The zeros are overwritten afterwards.
+    A response body of type ``bytearray`` is secret. Secrets must not pass through the MessagePack encoder, which leaves
+    copies in memory when it grows its buffer. So this function encodes placeholders of the same length, and then copies
+    the secrets over the placeholders.
     """
     if not any(type(outcome.body) is bytearray for outcome in outcomes.outcomes):
         return bytearray(_KMS_REQUEST_FRAME_PREFIX + _RESPONSE_CODEC.encode(outcomes))
@@ -234,10 +240,11 @@ def decode_response_frame(content: Buffer) -> ResponseFrame:
 
 
 def _intern_record(record: KeyRecord, records: list[KeyRecord], indexes: dict[tuple[object, ...], int]) -> int:
-    """Return the index of a key record in the frame, adding the record unless an equal one is already there.
+    """Return the index of a key record in ``records``, and append the record unless an equal one is there already.
 
-    ``indexes`` speeds up the search. It maps a record's encrypted metadata and the names of its other parts to the
-    index of the first such record.
+    ``indexes`` is a lookup table that avoids a linear search. Its keys consist of a record's encrypted metadata,
+    version numbers and attachment names. If two different records have the same table key, the table keeps the index of
+    the first.
     """
     if records and records[-1] is record:  # many requests in a row use the same key
         return len(records) - 1

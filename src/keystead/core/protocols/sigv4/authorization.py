@@ -38,7 +38,7 @@ class Authorization(msgspec.Struct, frozen=True, kw_only=True, gc=False):
 
     @property
     def is_asymmetric(self) -> bool:
-        """Whether the signature is of Version 4A, whose region comes from a separate header."""
+        """Whether the request is signed with SigV4A. If so, the region is in a separate header, not in the scope."""
         return self.algorithm == ASYMMETRIC_ALGORITHM
 
     @property
@@ -49,12 +49,13 @@ class Authorization(msgspec.Struct, frozen=True, kw_only=True, gc=False):
 
 
 def parse_authorization_header(header: str) -> tuple[Authorization, bytes]:
-    """Return the claims and the signature of an Authorization header.
+    """Parse an Authorization header, and return its fields and the signature.
 
-    The header of an asymmetric signature has no region.
+    A SigV4A header has no region. Raises ServiceError with one of these codes:
 
-    Raises ServiceError: IncompleteSignatureException if the header is malformed, InvalidSignatureException if the scope
-    has another terminator, UnrecognizedClientException if the access key id is malformed.
+    - IncompleteSignatureException if the header is malformed.
+    - InvalidSignatureException if the credential scope does not end in ``aws4_request``, or the signature is malformed.
+    - UnrecognizedClientException if the access key id is malformed.
     """
     algorithm, _, rest = header.partition(" ")
     if algorithm not in {ALGORITHM, ASYMMETRIC_ALGORITHM}:

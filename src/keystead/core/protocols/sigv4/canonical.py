@@ -50,9 +50,9 @@ def sign_post_request(
     region: str,
     service: str,
 ) -> dict[str, str]:
-    """Return the headers of a POST request with an Authorization header that covers them all.
+    """Sign a POST request, and return its headers plus the new Authorization header.
 
-    Names must be in lower case, and must include ``x-amz-date``.
+    All headers are signed. Their names must be in lower case, and ``x-amz-date`` must be among them.
     """
     names = tuple(sorted(headers))
     timestamp = headers["x-amz-date"]
@@ -168,7 +168,7 @@ def build_request_template(
 
 
 def derive_signing_key(secret_access_key: bytes, date: str, region: str, service: str) -> Mac:
-    """Return the signing key of a day, region and service."""
+    """Derive the SigV4 signing key for a date, region and service."""
     key = b"AWS4" + secret_access_key
     for part in (date, region, service, SCOPE_TERMINATOR):
         key = Mac(key).compute_tag(part.encode("ascii"))
@@ -185,7 +185,10 @@ def _collapse_spaces(value: bytes) -> bytes:
 
 
 def _canonicalize_path(path: bytes) -> bytes:
-    """Return the normalized path. It needs no escaping, and does not end with a slash."""
+    """Remove empty segments and resolve ``.`` and ``..`` in a path.
+
+    The caller must pass a path that needs no percent-encoding. A trailing slash is not preserved.
+    """
     segments: list[bytes] = []
     for segment in path.split(b"/"):
         if segment == b"..":

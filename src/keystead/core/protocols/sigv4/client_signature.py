@@ -63,7 +63,10 @@ class VerifiedSignature(msgspec.Struct, frozen=True, gc=False):
 
 
 def extract_client_signature(claim: UnverifiedRequest, public: bytes) -> ClientSignature:
-    """Return the signature of a request whose access key has this public key."""
+    """Collect what a security module needs to verify a request's SigV4A signature itself.
+
+    The result has the signature, the signed headers, and the client's public key (``public``).
+    """
     template = claim.template
     names = ";".join(template.authorization.signed_headers)
     return ClientSignature(public, bytes.fromhex(claim.signature.decode()), names, template.select_signed(claim.values))

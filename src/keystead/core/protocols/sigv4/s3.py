@@ -90,9 +90,10 @@ class SignatureClaims(msgspec.Struct, frozen=True, gc=False):
         return self.candidate_strings[0]
 
     def verify(self, key: Mac) -> "SignatureClaims":
-        """Verify the signature, and return the claims with only the candidate string that matched.
+        """Verify the signature against each string that the client may have signed.
 
-        Each comparison takes constant time. Raises ServiceError SignatureDoesNotMatch.
+        Returns a copy of this object in which ``string_to_sign`` is the string that matched. Each comparison takes
+        constant time. Raises ServiceError with the code SignatureDoesNotMatch.
         """
         for candidate in self.candidate_strings[:-1]:
             with suppress(ServiceError):
@@ -140,10 +141,11 @@ def parse_s3_signature(
     max_url_seconds: int = MAX_PRESIGNED_URL_SECONDS,
     max_age_ms: int = MAX_S3_TIME_SKEW_MS,
 ) -> SignatureClaims:
-    """Perform every check that needs no secret, and return the request's signature claims.
+    """Parse the signature fields of an S3 request, and perform every check that needs no secret.
 
-    ``headers`` are by lower-case name, with repeated ones joined by commas. ``max_url_seconds`` limits the validity of
-    a presigned URL, and ``max_age_ms`` the age of any other signature. Raises ServiceError with Amazon S3's error code.
+    ``headers`` maps lower-case names to values, and the values of a repeated header are joined by commas.
+    ``max_url_seconds`` limits the validity of a presigned URL, and ``max_age_ms`` limits the age of any other
+    signature. Raises ServiceError with Amazon S3's error code.
     """
     parameters = dict(part.partition(b"=")[::2] for part in query.split(b"&") if part)
     if _SIGNATURE_PARAMETER in parameters:
@@ -183,7 +185,7 @@ def _parse_presigned_url(
     now: int,
     max_url_seconds: int,
 ) -> SignatureClaims:
-    """Return the claims of a presigned URL."""
+    """Parse the signature fields in a presigned URL's query string, and check that the URL has not expired."""
 
     def get_parameter(name: str) -> str:
         return unquote_to_bytes(parameters.get(f"X-Amz-{name}".encode(), b"")).decode("latin-1")
@@ -226,7 +228,7 @@ def _parse_presigned_url(
 
 
 def _parse_authorization(header: str) -> tuple[Authorization, bytes]:
-    """Parse an Authorization header; raises ServiceError with the code of Amazon S3."""
+    """Parse an Authorization header; raises ServiceError with the error code that Amazon S3 would return."""
     try:
         authorization, signature = parse_authorization_header(header)
     except ServiceError as error:
@@ -248,7 +250,10 @@ def build_wrong_region_error(signed_region: str, expected: str) -> ServiceError:
 
 
 def extract_expected_region(error: ServiceError) -> str:
-    """Return the correct region from a ``build_wrong_region_error``, or an empty string for any other error."""
+    """Return the expected region from an error that says a request was signed for the wrong region.
+
+    Returns an empty string for any other error.
+    """
     found = _WRONG_REGION_PATTERN.fullmatch(error.message or "")
     return "" if found is None or error.code != "AuthorizationHeaderMalformed" else found[1]
 
@@ -271,7 +276,7 @@ def _parse_timestamp(timestamp: str) -> int:
         return int(datetime.strptime(timestamp, _TIMESTAMP_FORMAT).replace(tzinfo=UTC).timestamp()) * 1000
     except ValueError:
         raise ServiceError(
-            "AccessDenied", "AWS authentication requires a valid Date or x-amz-date header in basic format."
+            "AccessDenied", "AWS authentication requires a valid Date or x-amz-date header (YYYYMMDDTHHMMSSZ)."
         ) from None
 
 
