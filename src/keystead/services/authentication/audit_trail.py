@@ -73,7 +73,11 @@ class IdentityAuditTrail:
         self.operator: Final = derive_operator_id(key.public)
 
     def record(self, *events: IdentityAuditEvent) -> None:
-        """Write and sign events durably; raises NotWrittenDown, also if only reserved disk space is left for them."""
+        """Write the events durably to the audit trail, and sign them.
+
+        The audit write error ``NotWrittenDown`` is raised if the write fails, or if the events would use disk space
+        that is reserved for revoking access.
+        """
         with self._lock_and_catch_up() as trail:
             usage = self._log.get_disk_usage()
             if any(usage.free < _compute_required_free_bytes(event, usage.disk) for event in events):
@@ -84,10 +88,11 @@ class IdentityAuditTrail:
             trail.sign()
 
     def add_to_history(self, before: IdentityStore, after: IdentityStore) -> IdentityStore:
-        """Add an entry for this change to the identity store's version history.
+        """Return the new identity store (``after``) with this change added to its version history.
 
-        The history needs format level 4. Below that level, ``after`` is returned unchanged, or NeedsHigherLevel is
-        raised if it has client certificates or issuer settings that version 0.3 cannot read.
+        A history is kept only from format level 4 on. At lower levels, the new store is returned unchanged. Raises
+        NeedsHigherLevel at those levels if the new store contains client certificates or issuer settings that version
+        0.3 cannot read.
         """
         if before.history is None and self._level() < HISTORY_FORMAT_LEVEL:
             if any(issuer.needs_format_level_4 for issuer in after.issuers):
@@ -102,9 +107,10 @@ class IdentityAuditTrail:
         return record_change_in_history(before, after, self.operator, self._clock.now())
 
     def read_end(self) -> AuditTrailPosition | None:
-        """Return the audit trail's current position; None if it is empty.
+        """Return the position of the last event in the audit trail; None if there are no events.
 
-        Raises NotWrittenDown if it is not writable.
+        This method locks the trail and prepares it for writing. If that fails, the audit write error ``NotWrittenDown``
+        is raised.
         """
         with self._lock_and_catch_up() as trail:
             uses, digest = trail.end
@@ -112,7 +118,7 @@ class IdentityAuditTrail:
 
     @contextmanager
     def _lock_and_catch_up(self) -> Iterator[MultiProcessAuditTrail]:
-        """Lock the trail, and read past the records that other processes have appended."""
+        """Lock the audit trail, and advance to its end, because other processes may have appended records."""
         try:
             with _lock_directory(self._lock(), patient=True):
                 self._trail.catch_up()
@@ -158,9 +164,10 @@ class ArchivableIdentityTrail(MultiProcessAuditTrail):
         return usage if self._is_supported() else usage._replace(oldest=0)
 
     def rotate_file_if_older(self, moment: int) -> None:
-        """Complete the current audit file if its first record is older than this time, unless a writer has the lock.
+        """Finish the current audit file if its first record was written before the time ``moment``.
 
-        Raises NotWrittenDown.
+        Does nothing while a writer holds the lock. If the file cannot be written, the audit write error
+        ``NotWrittenDown`` is raised.
         """
         with suppress(OperatorError), _lock_directory(self._lock(), patient=False):
             super().rotate_file_if_older(moment)
@@ -177,7 +184,10 @@ class AuditEventQueue:
         self._writing = asyncio.Lock()
 
     async def record(self, event: IdentityAuditEvent) -> None:
-        """Wait until the event is written durably; raises NotWrittenDown."""
+        """Queue an audit event, and wait until it has been written durably.
+
+        If the write fails, the audit write error ``NotWrittenDown`` is raised.
+        """
         self._waiting.append(event)
         async with self._writing:
             if not any(queued is event for queued in self._waiting):
@@ -228,7 +238,11 @@ class ChangeRecorder:
             )
 
     def record(self, before: IdentityStore, after: IdentityStore, sealed: bytes, generation: int) -> None:
-        """Record a change, with the digest of the new file; raises NotWrittenDown."""
+        """Write the audit event for a change to the identity store.
+
+        The event includes the digest of ``sealed``, the new encrypted store. If the write fails, the audit write error
+        ``NotWrittenDown`` is raised.
+        """
         concerned: dict[str, Mapping[str, str]] = {**describe_differences(before, after)}
         state = {"generation": str(generation), "sha256": sha256(sealed).hex()}
         self._event = replace(
@@ -238,5 +252,8 @@ class ChangeRecorder:
         self._trail.record(self._event)
 
     def record_failure(self, code: str) -> None:
-        """Record that the change did not take effect; raises NotWrittenDown."""
+        """Write an audit event which says that the change failed with this error code.
+
+        If the write fails, the audit write error ``NotWrittenDown`` is raised.
+        """
         self._trail.record(replace(self._event, code=code))

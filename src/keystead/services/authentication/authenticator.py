@@ -48,7 +48,7 @@ from keystead.services.authentication.snapshot import AccessKeyHolder, Credentia
 _MAX_CACHED_SCOPES: Final = 16
 """Limit for the signing keys cached per credential. Anyone who knows an access key id could add more scopes."""
 _MAX_CACHED_CLAIMS: Final = 1_024
-"""Limit for the cache of encoded caller details (shared claims), which repeat across a client's requests."""
+"""Limit for the cache of encoded caller claims, which repeat across a client's requests."""
 _MAX_USER_AGENT_BYTES: Final = 512
 _MAX_CLOCK_SKEW_MS: Final = 300_000
 """How far the clock of the host that created a session may be ahead; the same as for request signatures."""
@@ -108,7 +108,8 @@ class SignatureVerifier:
     def verify_request(self, claim: UnverifiedRequest, now: int) -> Credential:
         """Verify the request's signature, and return the credential that signed it.
 
-        Raises ServiceError InvalidSignatureException, or as ``find_credential`` does.
+        Raises ServiceError with the code InvalidSignatureException, UnrecognizedClientException or
+        ExpiredTokenException.
         """
         template = claim.template
         authorization = template.authorization
@@ -168,8 +169,9 @@ class Authenticator:
     ) -> AuthenticatedVerdict | DenialVerdict:
         """Verify a request's signature; return a denial, or a MAC that proves the caller's identity.
 
-        Security modules accept that proof only from the front end ``audience``. ``vouchers`` has the current MAC key
-        and session token for each region. ``now`` is in milliseconds.
+        ``audience`` is the id of the front end that sent the request. Security modules accept the proof only from that
+        front end. The ``vouchers`` argument maps each region to the key that the MAC is computed with. ``now`` is in
+        milliseconds.
         """
         try:
             claim = parse_signed_request(request, self._templates, now)
@@ -208,9 +210,10 @@ class Authenticator:
     ) -> AuthenticatedVerdict | DenialVerdict:
         """Authenticate a KMIP request by its client certificate; return a denial, or a proof of the user's identity.
 
-        The proof is for the security modules. This service cannot verify that the client has the certificate's private
-        key, and must rely on the KMIP service ``audience``. The proof therefore states that the request came through
-        KMIP, and modules accept it only for that user's KMIP objects.
+        The proof is for the security modules. ``audience`` is the id of the KMIP service that sent the request. Only
+        that service can verify that the client has the certificate's private key, so the authentication service has to
+        trust it. The proof therefore states that the request came through KMIP, and modules accept it only for that
+        user's KMIP objects.
         """
         if request.action not in KMIP_OPERATIONS:
             return DenialVerdict("UnknownOperationException", None)

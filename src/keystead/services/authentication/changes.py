@@ -27,12 +27,16 @@ def lock_for_change(
     recorder: ChangeRecorder,
     cache: SnapshotCache | None = None,
 ) -> Iterator[CredentialStore]:
-    """Lock the identity store for the block, and yield its newest version.
+    """Hold the identity store's lock during a ``with`` block, and yield the newest version of the store.
 
-    Each change is written to the audit trail first. If hosts share a database, whose URL is ``database``, the change is
-    then committed there before it is stored on this host. So if another host changed the store in the meantime,
-    ConflictError is raised and nothing changes. Also raises NotWrittenDown, RepositoryError and Refusal. Must not run
-    on an event loop.
+    Each change made in the block is written in this order:
+
+    1. To the audit trail. Raises NotWrittenDown if that fails.
+    2. To the shared database, if ``database`` has its URL. If another host has changed the store in the meantime,
+       ConflictError is raised and nothing changes.
+    3. To this host's disk.
+
+    Also raises RepositoryError and Refusal. Must not run on an event loop.
     """
     disk.lock(wait=True)
     try:
@@ -53,10 +57,11 @@ def lock_for_change(
 def lock_for_restoring_old_version(
     disk: LockableDirectory, randomness: Randomness, database: str, recorder: ChangeRecorder
 ) -> Iterator[tuple[CredentialStore, int]]:
-    """Lock the identity store without synchronizing it; yield it with the version number (generation) in the database.
+    """Lock the identity store so that an older version can be restored, without synchronizing it first.
 
-    A version that is stored inside the ``with`` block with a higher generation replaces the one in the database, even
-    if this host cannot decrypt that one. Raises RepositoryError. Must not run on an event loop.
+    Yields the local store and the version number (generation) of the database's copy. If the ``with`` block writes a
+    store with a higher version number, that store replaces the database's copy, even if this host cannot decrypt the
+    copy. Raises RepositoryError. Must not run on an event loop.
     """
     disk.lock(wait=True)
     try:

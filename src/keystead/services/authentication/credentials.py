@@ -40,7 +40,7 @@ class CredentialReader(Protocol):
     """Set when a lookup fails while the file is newer than the loaded version. The caller resets it."""
 
     async def load_newest(self) -> None:
-        """Wait until the newest version of the file is loaded."""
+        """Wait until the newest version of the identity store has been loaded from disk."""
 
     def find(self, access_key_id: str, session_token: bytes | None) -> Credential | None:
         """Return the credential; None if the access key is unknown or does not belong to the session."""
@@ -67,7 +67,7 @@ class SnapshotCache:
         self._recent: tuple[CredentialSnapshot, ...] = ()
 
     def find(self, sealed: bytes) -> CredentialSnapshot | None:
-        """Return the snapshot of exactly this file, if it is cached."""
+        """Return the cached, decrypted form of the encrypted identity store ``sealed``; None if it is not cached."""
         return next((snapshot for snapshot in self._recent if snapshot.sealed == sealed), None)
 
     def add(self, sealed: bytes, stored: IdentityStore) -> CredentialSnapshot:
@@ -107,12 +107,12 @@ class CredentialStore(CredentialReader):
 
     @property
     def identities(self) -> Identities:
-        """The identities in the newest file, with secret access keys."""
+        """The users and roles, with their secret access keys. Reloads the identity store if it has changed on disk."""
         return self.current.identities
 
     @property
     def current(self) -> IdentityStore:
-        """The whole identity store from the newest file, with secret access keys."""
+        """The whole identity store, with secret access keys. Reloads the store if it has changed on disk."""
         self._load_if_changed()
         return self._snapshot.stored
 
@@ -139,7 +139,7 @@ class CredentialStore(CredentialReader):
     def open_sealed(self, sealed: bytes, key: Secret | None = None) -> IdentityStore:
         """Decrypt and decode an encrypted identity store; raises FormatError, SealError.
 
-        Pass ``key`` if the store is encrypted under a key that this host does not have.
+        By default, this host's own key is used. Pass ``key`` to decrypt with a key that another host has sent.
         """
         if key is None:
             return self._open_snapshot(sealed).stored
@@ -150,7 +150,10 @@ class CredentialStore(CredentialReader):
         return self._store_file.seal(stored, generation, new_key)
 
     def set_before_write_hook(self, finalize: Callable[[IdentityStore], IdentityStore]) -> None:
-        """Set a function that adds the history and the audit trail's position to each version before it is stored."""
+        """Register a function that can modify the identity store just before each write.
+
+        This hook is used to add the store's change history and the current position of the audit trail.
+        """
         self._store_file.finalize = finalize
 
     def read_key_holders(self, sealed: bytes) -> ServicesWithSealingKeys | None:
@@ -163,15 +166,19 @@ class CredentialStore(CredentialReader):
         return self._store_file.file
 
     def refresh(self) -> bool:
-        """Reload the file if it has changed, and return whether it had.
+        """Reload the identity store if it has changed on disk. Return True if it was reloaded.
 
-        Raises SealError or FormatError if the file was tampered with. The loaded version then stays in use.
+        Raises SealError or FormatError if the file was tampered with. In that case, the previously loaded version stays
+        in use.
         """
         self._extra_reads = MAX_CACHE_MISS_FILE_READS
         return self._load_if_changed()
 
     async def load_newest(self) -> None:
-        """Wait until the newest version of the file is loaded. A worker thread loads it if necessary."""
+        """Wait until the newest version of the identity store has been loaded from disk.
+
+        The loading runs on a worker thread.
+        """
         if self._read_file_stamp is None or self._read_file_stamp() != self._loaded_stamp:
             with suppress(FormatError, SealError, OSError):  # the periodic refresh reports it
                 await asyncio.to_thread(self.refresh)
@@ -186,18 +193,19 @@ class CredentialStore(CredentialReader):
         self._load_if_changed()
 
     def replace_keys(self, purposes: Iterable[SealingKeyPurpose], now: int, *, revoke_sessions: bool = False) -> None:
-        """Durably replace the encryption keys for these purposes. The caller must hold the directory's lock.
+        """Durably replace the encryption keys that ``purposes`` selects, such as the key for session tokens.
 
-        Existing sessions stay valid unless ``revoke_sessions`` is set. The exceptions are root and MFA sessions, which
-        end when their key is replaced (``core.identities.session.is_usable``).
+        The caller must hold the directory's lock. If the key for session tokens is replaced, root and MFA sessions end
+        (``core.identities.session.is_usable``). Other sessions stay valid unless ``revoke_sessions`` is set.
         """
         self._store_file.replace_keys(self.current, purposes, now, revoke_sessions=revoke_sessions)
         self._load_if_changed()
 
     def store_key_metadata(self, keys: IdentityStore, now: int, *, replace_all: bool) -> None:
-        """Store all fields of the identity store ``keys`` except its identities, which stay as they are.
+        """Save a new version of the identity store that keeps the current identities.
 
-        If ``replace_all`` is set, all sealing keys are replaced. A session key that is due is rotated in any case.
+        All other fields are taken from the argument ``keys``. If ``replace_all`` is set, all encryption keys are
+        replaced. Otherwise, the key for session tokens is rotated if it has reached its maximum age.
         """
         stored = replace(keys, identities=self.identities)
         if replace_all:

@@ -8,10 +8,10 @@ from keystead.errors import KeysteadError
 
 @contextmanager
 def report_errors(report: Callable[[str], object]) -> Iterator[None]:
-    """Report any error of the block instead of raising it.
+    """Catch any exception in the ``with`` block, and pass a description of the exception to ``report``.
 
-    An exception in a background task would stop the service, and then no request could use any key. If input from an
-    identity provider or another host caused it, the service would stop again after each restart.
+    An uncaught exception in a background task would stop the service, and then no request could use any key. If the
+    cause were bad input from an identity provider or another host, the service would stop again after each restart.
     """
     try:
         yield

@@ -27,7 +27,7 @@ class LocalIdentityStore(Protocol):
 
     @property
     def store_without_identities(self) -> IdentityStore:
-        """All fields of the store except the identities."""
+        """The contents of the identity store other than users and roles, such as its encryption keys."""
 
     def read_key_holders(self, sealed: bytes) -> ServicesWithSealingKeys | None:
         """Return the services that an encrypted store lists as having its keys; None if its format has no such list."""
@@ -72,11 +72,13 @@ class IdentityStorePeerHandler:
     def respond_with_store(
         self, request: authentication.IdentityStoreUpdateRequest, challenge: bytes
     ) -> authentication.IdentityStoreResponse:
-        """Return the identity store if the requester's copy may be outdated.
+        """Return the encrypted identity store if the requester's copy may be outdated.
 
-        The store's key is included if the requester has a different one. This reads the whole file, so call it on a
-        worker thread. Raises SessionError, SignatureError, or NotPermitted if the store does not list the requester
-        among the services that may have its key.
+        If the requester lacks the store's current encryption key, the response includes that key. Only the trusted
+        authentication services listed in the store may receive the key, and all others get NotPermitted. Also raises
+        SessionError and SignatureError.
+
+        This method reads the whole file, so call it on a worker thread.
         """
         signed = request.encode_signed_content(challenge)
         self._authenticate_peer(request.operator, Label.NEWEST_REGISTER_REQUEST, signed, request.signature)
@@ -94,9 +96,9 @@ class IdentityStorePeerHandler:
     def respond_with_registry_keys(
         self, request: authentication.KeyStoreRegistryKeysRequest, challenge: bytes
     ) -> authentication.KeyStoreRegistryKeysResponse:
-        """Return the keys that encrypt the list of custom key stores, for a key store service of this host.
+        """Handle a key store service's request for the keys that encrypt its list of custom key stores.
 
-        Raises SignatureError, or NotPermitted for an unknown service.
+        Raises SignatureError, or NotPermitted unless the requester is one of this host's key store services.
         """
         if request.service not in self._key_stores:
             raise NotPermitted("the requester is not a key store service of this host")
@@ -118,7 +120,7 @@ class IdentityStorePeerHandler:
     def _authenticate_peer(self, requester: OperatorId, label: Label, signed: bytes, signature: bytes) -> None:
         operator = self._state().find_operator(requester)
         if operator is None:
-            raise UnknownOperator("the requester's key is not registered as an operator of the domain")
+            raise UnknownOperator("the requester's signing key is not registered in the domain")
         if Permission.VOUCH not in operator.permissions:
             raise NotPermitted("the requester is not an authentication service")
         verify_ed25519(operator.public.ed25519, label, signed, signature)
@@ -132,5 +134,5 @@ class IdentityStorePeerHandler:
         holders = self._store.read_key_holders(sealed)
         if holders is not None and requester not in holders.operators:
             raise NotPermitted(
-                "the requester is not yet listed among the services that may have the identity store's key"
+                "the requester is not allowed to receive the identity store's key: if its host is new, retry shortly"
             )

@@ -260,9 +260,11 @@ class IdentityRequestHandler:
             )
 
     async def _audit_failure(self, event: IdentityAuditEvent, caller: Caller) -> None:
-        """Audit a denied or failed request; raises NotWrittenDown, or ServiceError Throttling after too many.
+        """Write a denied or failed request to the audit trail.
 
-        A caller never learns that a request was denied unless the denial is in the audit trail.
+        A caller never learns that a request was denied unless the denial is in the audit trail. So if the write fails,
+        the audit write error ``NotWrittenDown`` is raised. If too many of the caller's requests have failed recently,
+        ServiceError is raised with the code Throttling.
         """
         # The quota is per unique id of the user or role, not per session, because callers can create any number of
         # session names.
@@ -272,7 +274,10 @@ class IdentityRequestHandler:
         await self._trail.record(replace(event, concerned=concerned))
 
     async def _run_on_worker(self, search: Callable[[], T]) -> T:
-        """Run an operation that may scan the store on a worker thread, so that it does not delay KMS requests."""
+        """Run an IAM operation on a worker thread.
+
+        The operation may scan the whole identity store, which would delay KMS requests if it ran on the event loop.
+        """
         async with self._worker_lock:  # one at a time, because each thread competes for the interpreter lock
             return await asyncio.to_thread(search)
 
@@ -370,7 +375,7 @@ class IdentityRequestHandler:
         return authorize
 
     def _render_result(self, result: IamResult) -> Mapping[str, rendering.ResponseContent] | None:
-        """Return the operation's result, with the credentials of its new session if it has one."""
+        """Return the content of the response. If the operation created a session, add the temporary credentials."""
         if result.session is None:
             return result.content
         return {"Credentials": self._render_credentials(result.session), **(result.content or {})}

@@ -61,7 +61,10 @@ class IssuerKeyRefresher:
         self._waiting = 0
 
     def list_samples(self) -> Iterator[Sample]:
-        """Yield the failures and the skipped keys of the registered issuers, for the monitoring report."""
+        """Yield a metric sample for each issuer whose latest key download failed, and for the unusable keys found.
+
+        The samples go into the monitoring report.
+        """
         for url in self._index_fetched_keys():
             yield from self._outcomes.get(url, ())
 
@@ -99,11 +102,11 @@ class IssuerKeyRefresher:
         elif attempt is None or not attempt.has_failed:
             return False
         if attempt.has_failed:
-            raise PeerUnavailable("the keys cannot be fetched")
+            raise PeerUnavailable(f"the public keys of the identity provider {url} cannot be fetched")
         return True
 
     def _index_fetched_keys(self) -> dict[str, tuple[IssuerKey, ...]]:
-        """Return the current keys of the issuers whose keys are fetched, by URL."""
+        """Map each issuer's URL to its current public keys, skipping issuers whose keys an operator supplied."""
         return {issuer.url: issuer.keys for issuer in self._issuers() if issuer.is_fetched}
 
     def _is_due(self, url: str, *, has_keys: bool) -> bool:

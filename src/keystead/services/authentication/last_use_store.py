@@ -59,7 +59,10 @@ class LastUseStore:
                 await asyncio.sleep(SYNC_INTERVAL_SECONDS)
 
     async def synchronize_file(self) -> None:
-        """Merge this process's last-used times with the host's file, and write the file if that changes it."""
+        """Merge the last-used times in memory with those in the host's file.
+
+        The file is rewritten only if its content changes.
+        """
         try:
             if self._format_level() >= LAST_USED_FORMAT_LEVEL:
                 self._merge_into_tracker(
@@ -69,7 +72,11 @@ class LastUseStore:
             self._report(f"cannot store the last uses of access keys: {error}")
 
     async def synchronize_database(self, database: Database) -> None:
-        """Merge this process's last-used times with the database. A write that loses a race is repeated next round."""
+        """Merge the last-used times in memory with those in the database.
+
+        If another host writes at the same moment, this host's write is skipped, and the next call of this method
+        repeats it.
+        """
         try:
             if self._format_level() < LAST_USED_FORMAT_LEVEL:
                 return

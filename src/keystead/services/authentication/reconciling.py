@@ -42,7 +42,10 @@ class StoreReconciler:
         )
 
     def reconcile_with_host(self, sealed: bytes, key: Secret | None) -> None:
-        """Apply a peer's changes. ``key`` is the peer's key if it differs from ours. Raises Refusal, OSError."""
+        """Apply the changes in ``sealed``, another host's encrypted copy of the identity store.
+
+        Pass that copy's encryption key as ``key`` if it differs from the local one. Raises Refusal, OSError.
+        """
         self._reconcile(sealed, key, prefers_other=False)
 
     def _reconcile_with_database(self, sealed: bytes) -> None:
@@ -56,7 +59,10 @@ class StoreReconciler:
         other, own = credentials.open_sealed(sealed, other_key), credentials.current
         own_generation, other_generation = file.parse_generation(own_sealed), file.parse_generation(sealed)
         if other_generation + 1 >= MAX_GENERATION:
-            raise FormatError(f"the version number {other_generation} of another host's identity store is too high")
+            raise FormatError(
+                f"another host's identity store has the version number {other_generation}, which is too close to "
+                f"the limit of {MAX_GENERATION}: check whether that host is faulty or compromised"
+            )
         has_same_key = derive_key_id(own_key) == derive_key_id(other_key)
         choice = choose_reconciliation(own, own_generation, other, other_generation)
         if choice is SyncAction.EITHER and has_same_key:

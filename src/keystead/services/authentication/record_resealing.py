@@ -20,10 +20,11 @@ class BucketRecordReencrypter:
         """For each storage service that has reported since startup, the oldest key generation that its records need."""
 
     def reseal(self, request: ResealBucketRecordsRequest, operator: OperatorId) -> ResealBucketRecordsResponse:
-        """Return the bucket records of the request, re-encrypted under the newest key.
+        """Re-encrypt the bucket records in the request under the newest version of their encryption key.
 
-        The request also reports the oldest key generation that the storage service still needs. That only determines
-        when an old key is dropped, so a false report makes only that service's own records unreadable.
+        The request also reports the oldest key version that the storage service still needs. This report is used to
+        decide when old key versions can be dropped. A service that sends a false report can make its own records
+        unreadable, but not those of other services.
         """
         keys = self._keys()
         self.reported_generations[operator] = min(request.generation, keys[0].generation)

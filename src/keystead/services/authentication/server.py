@@ -45,14 +45,17 @@ class ModuleSessionProofKeySource:
     """Derives the key for proving requests to each region's modules from the session with them, once per session."""
 
     def __init__(self, sessions: Mapping[Region, ModuleSession]) -> None:
-        """``sessions`` has the session of each region, in the order in which ``get_tokens`` lists the regions."""
+        """``sessions`` has the session of each region. ``get_session_tokens`` lists the regions in the same order."""
         self._sessions = sessions
         self._cached: list[Session | None] = [None] * len(sessions)
         self._vouchers: dict[str, AuthenticationProofKey] = {}
         self._tokens = (b"",) * len(sessions)
 
     def get_proof_keys(self) -> Mapping[str, AuthenticationProofKey]:
-        """Return the current MAC key and session token of each region that has a session with its modules."""
+        """Map each region to the MAC key with which this service proves to the modules that a request is authentic.
+
+        Regions where this service has no session with the security modules are omitted.
+        """
         for index, (region, sessions) in enumerate(self._sessions.items()):
             session = sessions.current_session
             if session is not self._cached[index]:
@@ -63,7 +66,11 @@ class ModuleSessionProofKeySource:
         return self._vouchers
 
     def get_tokens(self) -> tuple[bytes, ...]:
-        """Return this service's session token for each region, in order; empty for regions without a session."""
+        """Return the tokens of this service's sessions with the security modules, one for each region.
+
+        The regions are in the order in which they were passed to the constructor. A region without a session gets
+        ``b""``.
+        """
         return self._tokens
 
     def _replace_proof_key(self, region: Region, voucher: AuthenticationProofKey | None) -> None:
@@ -84,10 +91,17 @@ class AuthenticationProofKeySource(Protocol):
     """Provides, for each region, the MAC key and session token that prove authenticated requests to its modules."""
 
     def get_proof_keys(self) -> Mapping[str, AuthenticationProofKey]:
-        """Return the current MAC key and session token of each region that has a session with its modules."""
+        """Map each region to the MAC key with which this service proves to the modules that a request is authentic.
+
+        Regions where this service has no session with the security modules are omitted.
+        """
 
     def get_tokens(self) -> tuple[bytes, ...]:
-        """Return this service's session token for each region, in order; empty for regions without a session."""
+        """Return the tokens of this service's sessions with the security modules, one for each region.
+
+        A region's token is at the position given by ``AuthenticationProofKey.index``. It is ``b""`` if the region has
+        no session.
+        """
 
 
 class ClientConnection(ChannelHandler):
@@ -152,7 +166,7 @@ class ClientConnection(ChannelHandler):
             channel.send(authentication.encode(self._respond_with_keys(decoded)))
 
     def on_channel_close(self) -> None:
-        """Drop the channel."""
+        """Forget the closed connection, so that no more responses are sent on it."""
         self._channel = None
 
     def _respond_with_keys(
@@ -227,14 +241,17 @@ class ClientConnection(ChannelHandler):
             raise SessionError("the client has already authenticated")
         operator = self._state().find_operator(introduction.operator)
         if operator is None:
-            raise UnknownOperator("the client's key is not registered as an operator of the domain")
+            raise UnknownOperator("the client's signing key is not registered in the domain")
         if {Permission.SERVE, Permission.IDENTIFY, Permission.KMIP}.isdisjoint(operator.permissions):
             raise NotPermitted("the client is not a front end, an identity service or a KMIP service")
         verify_ed25519(operator.public.ed25519, Label.AUTHENTICATION_CHALLENGE, self._nonce, introduction.signature)
         self._audience = operator.id
 
     def _require_operator(self, permission: Permission) -> OperatorId:
-        """Return the operator id of the connected service; raises a Refusal unless it currently has this permission."""
+        """Check that the client has authenticated and currently has this permission, and return the client's id.
+
+        Raises a Refusal otherwise.
+        """
         if self._audience is None:
             raise SessionError("the client must authenticate first")
         operator = self._state().find_operator(self._audience)

@@ -27,7 +27,7 @@ class DecryptedSessionToken(NamedTuple):
 
 
 def seal_session(session: StsSession, keys: SealingKeys, randomness: Randomness) -> str:
-    """Seal a session under the newest key, and return the token in Base64."""
+    """Encrypt a session with the newest of the given ``keys``, and return it as a Base64 session token."""
     key = keys[0]
     header = (
         _TOKEN_FORMAT_WITHOUT_KEY_NUMBER

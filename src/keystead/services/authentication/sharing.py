@@ -58,7 +58,10 @@ class StoreSynchronizer:
         """How often the database had an older store than this host. Changes go there first, so it was rolled back."""
 
     async def run(self, database: str, peers: PeerClients) -> None:
-        """Synchronize until cancelled, through the database at this URL and directly with the peers."""
+        """Keep the local identity store in sync with the database and with other hosts, until cancelled.
+
+        ``database`` is the database's URL.
+        """
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self._poll_database(database))
             tasks.create_task(self._poll_peers(peers))
@@ -77,7 +80,7 @@ class StoreSynchronizer:
                     await self.synchronize_with_peers(list(peers.get_current_clients().values()))
 
     def report_rollback(self) -> None:
-        """Count and report that the database has an older store than this host."""
+        """Report that the database's copy of the identity store is older than this host's, and count the incident."""
         self.rollback_count += 1
         self._report("the database has an older identity store than this host, which writes its own version back")
 
@@ -131,7 +134,10 @@ class StoreSynchronizer:
 
     @contextmanager
     def _try_lock(self) -> Iterator[bool]:
-        """Lock the store for the block; yield False if a command or another thread holds the lock."""
+        """Try to hold the identity store's lock during a ``with`` block.
+
+        Yields False if a command or another thread holds the lock.
+        """
         try:
             self._disk.lock()
         except OperatorError:
@@ -150,10 +156,11 @@ def is_key_metadata_current(
     storage_generations: Mapping[OperatorId, int],
     now: int,
 ) -> bool:
-    """Whether the identity store's encryption keys, and its list of the services that have them, need no update.
+    """Return True if the identity store's encryption keys need no maintenance.
 
-    ``storage_generations`` has the key generations that storage services have reported. If this service has been
-    removed from the domain, the result is always True, because no peer would accept new keys from it.
+    That is the case if ``compute_key_metadata`` would change nothing, and the key for session tokens is not due for
+    rotation. The result is also True if this service has been removed from the domain, because no peer would accept new
+    keys from it.
     """
     if own_operator not in _list_authentication_services(state):
         return True
@@ -165,10 +172,15 @@ def is_key_metadata_current(
 def compute_key_metadata(
     keys: IdentityStore, state: DomainState, storage_generations: Mapping[OperatorId, int], now: int
 ) -> IdentityStore:
-    """Return the identity store with its bookkeeping about encryption keys brought up to date.
+    """Return a copy of the identity store in which the metadata about its encryption keys is up to date.
 
-    That is the list of services that have the keys, the key generations that storage services still need, and the ages
-    of the keys.
+    The metadata consists of:
+
+    - the list of the authentication services that are allowed to know the keys;
+    - the oldest key version that each storage service still needs, as reported in ``storage_generations``;
+    - the age of each key.
+
+    Keys that are no longer needed are dropped.
     """
     holders = store.list_services_with_keys(state.version, _list_authentication_services(state), keys.holders)
     dated = store.maintain_session_keys(replace(keys, holders=holders), now)
@@ -212,9 +224,9 @@ async def keep_store_keys_current(
     on_keys_replaced: Callable[[], object],
     report: Callable[[str], object],
 ) -> None:
-    """Keep the identity store's encryption keys, and the list of services that have them, current until cancelled.
+    """Update the identity store's encryption keys and its list of trusted services regularly, until cancelled.
 
-    When an authentication service leaves the domain, this replaces all keys and calls ``on_keys_replaced``.
+    When an authentication service leaves the domain, this function replaces all keys and calls ``on_keys_replaced``.
     ``lock_store`` locks the store and yields its newest version.
     """
 

@@ -109,7 +109,10 @@ class CredentialSnapshot:
         return self._certificate_holders[fingerprint]
 
     def find(self, access_key_id: str, session_token: bytes | None) -> Credential | None:
-        """Return the credential; None if the access key is unknown or does not belong to the session."""
+        """Look up a long-term access key, or the temporary one in ``session_token`` if a token is given.
+
+        Returns None if the access key is unknown, or if the token is invalid or belongs to another access key.
+        """
         if session_token is None:
             return self._long_term.get(access_key_id) or self._load_access_key(access_key_id)
         found = self._sessions.get(session_token) or self._open_session(session_token)

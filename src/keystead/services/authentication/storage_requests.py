@@ -191,7 +191,10 @@ class StorageAuthorizer:
         return verified
 
     def _find_credential(self, access_key_id: str, token: bytes | None, now: int) -> Credential:
-        """Return the credential; raises ServiceError. Unlike AWS KMS, Amazon S3 has a code for a bad session token."""
+        """Look up the credential for an access key; raises ServiceError.
+
+        A bad session token is reported with Amazon S3's error code InvalidToken, for which AWS KMS has no equivalent.
+        """
         try:
             return self._verifier.find_credential(access_key_id, token, now)
         except ServiceError as error:
@@ -351,7 +354,10 @@ class StorageAuthorizer:
         return KmsRequestWithProof(request.action, request.body, proof, AccountId(shared_claims.account))
 
     def _update_bucket_record(self, verified: _VerifiedRequest) -> Bucket | None:
-        """Return the bucket record after the request; None if the request does not change it. Raises ServiceError."""
+        """Apply the request to the bucket's record, and return the new record; None if the request changes nothing.
+
+        Raises ServiceError.
+        """
         bucket, name = verified.bucket, verified.parsed.operation.name
         if name == _CREATE_BUCKET:
             return _build_new_bucket(verified)
@@ -430,9 +436,10 @@ def _evaluate_with_alternatives(
     identity: AttachedPolicies,
     budget: Budget,
 ) -> PolicyDecision:
-    """Evaluate the policies for an S3 request, and allow it if they allow it or one of its ``alternatives``.
+    """Evaluate the policies for an S3 request and its variants. The request is allowed if any variant is allowed.
 
-    The alternatives are the same request with the headers that its multipart upload may have been created with.
+    ``alternatives`` has the variants: the same request, with the headers that may have been used to create its
+    multipart upload.
     """
     decision = evaluate_bucket_request(evaluation, policy, identity, budget)
     if isinstance(decision, Allow):

@@ -19,7 +19,9 @@ from keystead.core.identities.store import IdentityStore
 from keystead.errors import FormatError
 
 _FIELD_COUNT_BEFORE_HISTORY: Final = 10
+"""Number of fields that are always written. The field ``history`` follows them, and is omitted if it is unset."""
 _IDENTITY_FIELD_COUNT_BEFORE_CERTIFICATES: Final = 13
+"""Number of fields that are always written. The field ``certificates`` follows them, and is omitted if it is empty."""
 _FORMAT_NAME: Final = "an identity store"
 _MSGPACK_NIL: Final = b"\xc0"
 _ARN_PART_COUNT: Final = 6
@@ -85,7 +87,7 @@ class StoreCodec:
 def _decode_fields(content: bytes) -> dict[str, Any]:
     fields = asdict(_codec.decode(content))
     if not fields["session_keys"] or not fields["bucket_keys"]:
-        raise FormatError(f"{_FORMAT_NAME} must contain encryption keys for session tokens and bucket records")
+        raise FormatError("the identity store has no key for encrypting session tokens or S3 bucket settings")
     return fields
 
 
@@ -99,7 +101,10 @@ class _EntryCodec(Generic[EntryType]):
         """The entries of the latest version, and their encodings."""
 
     def encode_all(self, entries: tuple[EntryType, ...]) -> tuple[tuple[EntryType, ...], tuple[bytes, ...]]:
-        """Return the entries as ``decode_all`` would return them, and their encodings; raises FormatError."""
+        """Encode the entries, and check each new encoding by decoding it again; raises FormatError.
+
+        Returns two tuples: the entries after this round trip, and their encodings.
+        """
         known, encodings = self._latest
         changed = find_splice(known, entries)
         added = tuple([self._codec.encode(entry) for entry in changed.added])

@@ -45,7 +45,7 @@ class IdentityStoreFile:
     ) -> None:
         """Open the file; the first start creates its key.
 
-        ``cache_version`` is called with each file that ``store`` is about to write, and with its content, so that the
+        ``cache_version`` is called with each file that is about to be written, and with its content, so that the
         file need not be decrypted and decoded again.
 
         Raises FormatError if the key is damaged, SealError if it is lost.
@@ -60,19 +60,23 @@ class IdentityStoreFile:
     def open_sealed(self, sealed: bytes, key: Secret | None = None) -> IdentityStore:
         """Decrypt and decode an encrypted identity store; raises FormatError, SealError.
 
-        Pass ``key`` if the store is encrypted under a key that this host does not have.
+        By default, this host's own key is used. Pass ``key`` to decrypt with a key that another host has sent.
         """
         return open_store(sealed, key or self.file.get_key_for(sealed), self._codec)
 
     def seal(self, stored: IdentityStore, generation: int, new_key: Secret | None) -> bytes:
-        """Seal a store under the current key or a new one, without writing it; raises as ``store`` does."""
+        """Encrypt an identity store under the current key or ``new_key``, without writing it to disk.
+
+        Raises NeedsHigherLevel if the legacy file format is still in use and cannot represent the content.
+        """
         has_keys = new_key is not None or self.file.uses_key_id_format(self.file.sealed)
         return self.file.seal(encode_store(stored) if has_keys else encode_legacy_store(stored), generation, new_key)
 
     def store(self, stored: IdentityStore) -> None:
-        """Write the store durably.
+        """Encrypt the identity store and write it durably to disk.
 
-        Raises NeedsHigherLevel if the file still has the legacy format and version 0.2 could not read the new content.
+        A file in the legacy format stays in that format, so that version 0.2 can still read it. Raises NeedsHigherLevel
+        if that format cannot represent the new content.
         """
         has_keys = self.file.uses_key_id_format(self.file.sealed)
         stored = self.finalize(stored)
@@ -93,10 +97,11 @@ class IdentityStoreFile:
         revoke_sessions: bool = False,
         after: int = 0,
     ) -> None:
-        """Durably write the store with new sealing keys for these purposes. The directory must be locked.
+        """Replace the encryption keys that ``purposes`` selects, and write the identity store durably.
 
-        A store in the legacy format gets new keys for all purposes. If the key of the file itself is replaced, the file
-        gets a version number (generation) above ``after``.
+        The directory must be locked. If the file still has the legacy format, all keys are replaced. If the key that
+        encrypts the whole file is among those replaced, the file's new version number (generation) is greater than the
+        argument ``after``.
         """
         chosen = frozenset(purposes if self.file.uses_key_id_format(self.file.sealed) else SealingKeyPurpose)
         stored = self.finalize(stored)
@@ -114,7 +119,7 @@ class IdentityStoreFile:
         self.file.save(encode_store(changed))
 
     def create_empty(self) -> IdentityStore:
-        """Return the store of a new installation, which contains only sealing keys."""
+        """Return an identity store for a new installation. It has newly generated encryption keys and no users."""
         sessions, buckets, key_stores = ((SealingKey(1, self._generate_secret()),) for _ in range(3))
         return IdentityStore((), sessions, buckets, key_store_keys=key_stores)
 

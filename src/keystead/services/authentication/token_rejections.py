@@ -21,6 +21,7 @@ _PER_ISSUER_QUOTA_NAME: Final = "issuer"
 """The limit per issuer keeps strangers, who can create many subjects at a public issuer, from filling the disk."""
 _RECORDS_PER_SECOND: Final = {_PER_SUBJECT_QUOTA_NAME: 1 / 60, _PER_ISSUER_QUOTA_NAME: 1 / 10}
 _BURST_SECONDS: Final = {_PER_SUBJECT_QUOTA_NAME: 300.0, _PER_ISSUER_QUOTA_NAME: 600.0}
+"""How many seconds of unused quota can accumulate for a burst of audit records."""
 _MAX_DETAIL_CHARACTERS: Final = 256
 
 
@@ -34,7 +35,11 @@ class TokenRejectionRecorder:
         self._limiter = RequestLimiter(_RECORDS_PER_SECOND, lambda: self._latest_ms // 1000, _BURST_SECONDS)
 
     async def record(self, event: IdentityAuditEvent, role: str, rejection: RejectedToken, now: int) -> None:
-        """Record a rejection if the limits and the disk allow it; ``now`` is in milliseconds."""
+        """Write an audit event for a rejected web identity token; ``now`` is in milliseconds.
+
+        The event is silently dropped if the rate limit for its subject or issuer is exceeded, or if the audit trail
+        cannot be written.
+        """
         self._latest_ms = max(self._latest_ms, now)
         principal = f"{rejection.issuer}|{rejection.subject}"
         details = {name: text[:_MAX_DETAIL_CHARACTERS] for name, text in rejection.details.items()}

@@ -154,7 +154,7 @@ def _is_form_post(request: HttpRequest) -> bool:
 
 
 def _has_only_query_parameters(request: HttpRequest) -> bool:
-    """Whether all parameters are in the URL. The authentication service allows that for one operation only."""
+    """Whether all parameters are in the URL, which is allowed only for AssumeRoleWithWebIdentity."""
     return (
         request.method in {b"GET", b"POST"} and request.path == _API_PATH and bool(request.query) and not request.body
     )

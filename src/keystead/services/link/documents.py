@@ -61,11 +61,11 @@ class DocumentSynchronizer:
 
     @property
     def domain(self) -> DomainId:
-        """The domain's id."""
+        """The id of the cryptographic domain (the group of security modules) that this host belongs to."""
         return self._state.domain_id
 
     async def run(self) -> None:
-        """Watch the directory and store fetched documents, until cancelled."""
+        """Watch for new domain versions on disk, and store those that arrive from other hosts, until cancelled."""
         while True:
             try:
                 async with asyncio.timeout(POLL_INTERVAL_SECONDS):
@@ -97,14 +97,20 @@ class DocumentSynchronizer:
             self._announce()
 
     def _verify_installing_state(self, token: bytes) -> DomainState | None:
-        """Return the state in a token that a quorum has approved; None if the token does not follow the newest one."""
+        """Verify an approved domain token that is not installed yet, and return the domain state in it.
+
+        Returns None unless the token is a valid next version of the domain.
+        """
         try:
             return verify_next_token(self._domain.state, self._domain.hash, token, None).state
         except Refusal:
             return None
 
     def add_exchange(self, exchange: "DocumentExchange") -> None:
-        """Start announcing new versions to another host. If that host has too many connections, close its oldest."""
+        """Start announcing new domain versions on a connection to another host.
+
+        If there are too many connections with that host, the oldest connection is closed.
+        """
         same_host = [other for other in self._exchanges if other.key == exchange.key]
         self._exchanges.append(exchange)
         if len(same_host) >= MAX_SYNC_CONNECTIONS_PER_HOST:
@@ -119,7 +125,10 @@ class DocumentSynchronizer:
             self._exchanges.remove(exchange)
 
     def compare_versions(self, exchange: "DocumentExchange", theirs: links.LatestVersionNotice) -> None:
-        """Fetch the next domain version if the peer has it; report a fork if the hosts' tokens differ."""
+        """Fetch the next version of the domain configuration if the other host is ahead of this one.
+
+        Logs an error if the two hosts have different contents for the same version number.
+        """
         if theirs.version > self.newest.version:
             members = tuple(member.id for member in self._state.members)
             exchange.send(links.FetchVersionRequest(self.newest.version + 1, members))
@@ -127,14 +136,20 @@ class DocumentSynchronizer:
             self._report_fork(exchange)
 
     def send_documents(self, exchange: "DocumentExchange", request: links.FetchVersionRequest) -> None:
-        """Send the documents of the requested version, if this host has them."""
+        """Send another host the domain version that it requested, if this host has that version.
+
+        The response contains the domain token, and the security modules' signed promises to install it.
+        """
         token = self._documents.token(request.version)
         if token is not None:
             promises = self._documents.promises(request.version, map(ModuleId, request.members))
             exchange.send(links.FetchVersionResponse(request.version, token, tuple(promises.values())))
 
     def enqueue_documents(self, exchange: "DocumentExchange", received: links.FetchVersionResponse) -> None:
-        """Queue documents for ``run`` to verify, unless they are not the next version or others are already queued."""
+        """Queue a domain version that another host has sent, so that ``run`` verifies and stores it.
+
+        It is discarded if the queue is full, or if it does not directly follow this host's newest version.
+        """
         if received.version == self.newest.version + 1 and not self._received.full():
             self._received.put_nowait((exchange, received))
 
@@ -148,7 +163,10 @@ class DocumentSynchronizer:
         self._announce_hosts(self._exchanges)
 
     def _announce_hosts(self, exchanges: Iterable["DocumentExchange"]) -> None:
-        """Send the list of host addresses to the hosts that lack it, once the format level allows that message."""
+        """Send the known host addresses to each host that does not have the current list yet.
+
+        Does nothing until the upgrade to version 0.3 is finished, because earlier versions cannot read such a list.
+        """
         if self._documents.format_level < links.MIN_FORMAT_LEVEL_FOR_HOST_LISTS:
             return
         announcement = self.hosts.build_announcement()
@@ -160,7 +178,7 @@ class DocumentSynchronizer:
     async def _store_fetched_documents(
         self, exchange: "DocumentExchange", received: links.FetchVersionResponse
     ) -> None:
-        """Verify documents, write them into the directory, and fetch the next ones."""
+        """Verify a domain version that another host has sent, write it to disk, and request the following version."""
         await self.refresh()  # first, so that no valid local document is overwritten
         if received.version != self.newest.version + 1:
             return
@@ -187,7 +205,7 @@ class DocumentSynchronizer:
         self._documents.publish_installed_token(received.version, received.token, promises)
 
     def _get_token_hash(self, version: int) -> bytes | None:
-        """Return the hash of this host's token of a version; None if there is none."""
+        """Return the hash of the domain token with this version number; None if this host lacks that token."""
         if version in {0, self.newest.version}:
             return self.newest.hash if version else self._state.domain
         token = self._documents.token(version)

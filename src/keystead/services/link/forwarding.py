@@ -19,7 +19,8 @@ DEAD_PEER_TIMEOUT_SECONDS: Final = 2
 def enable_dead_peer_detection(connection: socket.socket) -> None:
     """Have the kernel close the connection when the other host vanishes. Accepted connections inherit this.
 
-    The connection also closes if the other host reads no data for the same time (tcp(7), TCP_USER_TIMEOUT).
+    The timeout is DEAD_PEER_TIMEOUT_SECONDS. It also applies if the other host stops reading data (tcp(7),
+    TCP_USER_TIMEOUT).
     """
     connection.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
     connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, 1)
@@ -28,7 +29,7 @@ def enable_dead_peer_detection(connection: socket.socket) -> None:
 
 
 class ForwardingProtocol(asyncio.Protocol):
-    """One end of a forwarded connection. Data that arrives before ``join`` is buffered."""
+    """One end of a connection that is forwarded between hosts. Data that arrives before ``pair_with`` is buffered."""
 
     def __init__(self, on_connected: Callable[["ForwardingProtocol"], None] | None = None) -> None:
         """``on_connected`` is called when the connection is open."""
@@ -37,7 +38,7 @@ class ForwardingProtocol(asyncio.Protocol):
         self.other: ForwardingProtocol | None = None
         """The end that receives this end's data."""
         self.early_data = bytearray()
-        """Data received before ``join`` or ``switch_to_handler``."""
+        """Data received before ``pair_with`` or ``switch_to_handler``."""
         self._on_connected = on_connected
         self._transport: asyncio.Transport | None = None
         self._linger_timer: asyncio.TimerHandle | None = None
@@ -107,17 +108,17 @@ class ForwardingProtocol(asyncio.Protocol):
             self.transport.pause_reading()
 
     def pause_writing(self) -> None:
-        """Pause reading from the other end."""
+        """Pause reading from the connection whose data is forwarded here, because the write buffer is full."""
         if self.other is not None and self.other.transport is not None:
             self.other.transport.pause_reading()
 
     def resume_writing(self) -> None:
-        """Resume reading from the other end."""
+        """Resume reading from the connection whose data is forwarded here, because the write buffer has drained."""
         if self.other is not None and self.other.transport is not None:
             self.other.transport.resume_reading()
 
     def connection_lost(self, exc: Exception | None) -> None:  # noqa: ARG002 -- asyncio names it
-        """Close the paired connection."""
+        """Close the connection that this one forwards to."""
         self._transport = None
         if self._linger_timer is not None:
             self._linger_timer.cancel()

@@ -27,10 +27,10 @@ class KnownHosts:
         """Hosts that the domain listed at the last check."""
 
     def merge_configured_addresses(self, hosts: Mapping[str, HostAddress]) -> None:
-        """Merge the addresses that an operator has configured on this host.
+        """Update the known addresses of other hosts from the local configuration.
 
-        A changed address replaces the known one. So does a newly configured address, unless that host has announced its
-        own.
+        An address that was changed in the configuration always replaces the known address. An address that was added to
+        the configuration replaces it only if the remote host has not announced an address for itself.
         """
         before = hosts if self._configured is None else self._configured
         for name, address in hosts.items():
@@ -52,9 +52,10 @@ class KnownHosts:
                 self._known[name] = address
 
     def _ensure_capacity(self) -> bool:
-        """Return whether there is room for another host, evicting one that the domain does not list if needed.
+        """Make room for another host's address if necessary, and return whether there is room.
 
-        The number is limited because a compromised link service can announce fake hosts.
+        Only hosts that are not in the domain are evicted. The number of hosts is limited because a compromised link
+        service can announce fake hosts.
         """
         if len(self._known) >= MAX_HOSTS:
             unlisted = next((name for name in self._known if name not in self._listed | self._self_announced), None)
@@ -64,7 +65,7 @@ class KnownHosts:
         return True
 
     def select_hosts_in_domain(self, is_listed: Callable[[str], bool]) -> dict[str, HostAddress]:
-        """Return the other hosts whose link services are operators of the domain."""
+        """Return the addresses of the known hosts that belong to the domain, according to ``is_listed``."""
         listed = {name: address for name, address in sorted(self._known.items()) if is_listed(name)}
         self._listed = set(listed)
         return listed

@@ -57,7 +57,7 @@ class Peer:
             self._trust.admit(end, self.name)
         except (OSError, UnicodeError) as error:  # a host name can be invalid
             reason = getattr(error, "strerror", None) or str(error) or "it does not answer"
-            raise PeerUnavailable(f"the link of {self.name} cannot be reached: {reason}") from None
+            raise PeerUnavailable(f"host {self.name} cannot be reached: {reason}") from None
         except Refusal as refusal:
             end.abort()
             raise PeerUnavailable(str(refusal)) from None
@@ -154,9 +154,10 @@ class PeerRegistry:
         return {peer.name: peer.is_connected for peer, _ in self._exchanges.values()}
 
     async def set_peers(self, wanted: Mapping[PeerAddress, Collection[str]], tasks: asyncio.TaskGroup) -> None:
-        """Connect to exactly these hosts, and forward local sockets to the listed services on each.
+        """Connect to the hosts in ``wanted``, and disconnect from all others.
 
-        Raises OperatorError if a local socket cannot be used; the call can be retried.
+        ``wanted`` also lists the services to reach on each host. Each of these services gets a local socket that
+        forwards connections to it. Raises OperatorError if a local socket cannot be used; the call can be retried.
         """
         services = {(address, service) for address, names in wanted.items() for service in names}
         for address in self._exchanges.keys() - wanted.keys():

@@ -121,7 +121,7 @@ class IncomingConnectionProtocol(ForwardingProtocol):
         self._timeout = asyncio.get_running_loop().call_later(self._timeout_seconds, self.abort)
 
     def connection_lost(self, exc: Exception | None) -> None:
-        """Close the paired connection."""
+        """Close the connection to the local service, if there is one, and cancel the timeout for the first message."""
         super().connection_lost(exc)
         if self._timeout is not None:
             self._timeout.cancel()

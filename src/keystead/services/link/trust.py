@@ -36,10 +36,10 @@ class LinkAuthenticator:
         self.set_domain_state(state)
 
     def set_domain_state(self, state: DomainState, installing: DomainState | None = None) -> None:
-        """Trust exactly the link services in ``state``, plus those that ``installing`` adds.
+        """Replace the set of trusted hosts with those listed in the current and the next domain state.
 
-        ``installing`` is the next domain state, which is already approved. Its link services must be trusted so that
-        its installation can reach the module on a new host.
+        ``installing`` is the next state, which is approved but not installed yet. A host that this state adds must
+        already be trusted, or its security module could not be reached to install the state.
         """
         listed = [
             link
@@ -58,7 +58,7 @@ class LinkAuthenticator:
                 end.abort()
 
     def is_other_host_in_domain(self, host: str) -> bool:
-        """Return whether this name belongs to another host whose link service is an operator of the domain."""
+        """Return whether ``host`` is the name of a trusted host other than this one."""
         own = self._key.public.ed25519
         return any(link.name == host for key, link in self._links.items() if key != own)
 
@@ -67,7 +67,7 @@ class LinkAuthenticator:
         if host not in self._client_contexts:
             keys = [key for key, link in self._links.items() if link.name == host]
             if not keys:
-                raise PeerUnavailable(f"the domain lists no operator {host} with the 'link' permission")
+                raise PeerUnavailable(f"host {host} is not part of the domain: check its name, or add it to the domain")
             self._client_contexts[host] = self._create_context(ssl.PROTOCOL_TLS_CLIENT, keys)
         return self._client_contexts[host]
 
@@ -104,13 +104,16 @@ class LinkAuthenticator:
     def _select_newest_context(
         self, connection: ssl.SSLSocket | ssl.SSLObject, _name: str | None, _: ssl.SSLContext
     ) -> None:
-        """Switch a connection to the newest context. OpenSSL calls this even if the client sends no server name."""
+        """Make a new connection use the TLS context that trusts the current list of hosts.
+
+        This is an SNI callback. OpenSSL calls it even if the client sends no server name.
+        """
         connection.context = self._newest_server_context
 
     def _create_context(self, side: int, trusted: Iterable[bytes]) -> ssl.SSLContext:
         context = ssl.SSLContext(side)
         context.minimum_version = ssl.TLSVersion.TLSv1_3
-        context.check_hostname = False  # ``admit`` compares the key, which is stronger than a host name
+        context.check_hostname = False  # the peer's key is compared instead, which is stronger
         context.verify_mode = ssl.CERT_REQUIRED
         context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
         if side == ssl.PROTOCOL_TLS_SERVER:

@@ -169,7 +169,7 @@ def test_a_link_cannot_stand_in_for_another(tmp_path: Path) -> None:
         async with joined(tmp_path) as (_, first, second, service):
             with pytest.raises(PeerUnavailable):
                 await first.peer(second, "host-c").connect(ForwardConnectionRequest(MODULE))
-            with pytest.raises(PeerUnavailable, match="lists no operator front-end"):
+            with pytest.raises(PeerUnavailable, match="host front-end is not part of the domain"):
                 await first.peer(second, "front-end").connect(ForwardConnectionRequest(MODULE))
             assert service.connections == 0
 
