@@ -53,7 +53,10 @@ def read_expiry(pem: bytes) -> float:
 
 
 def extract_certificates(pem: bytes) -> bytes:
-    """Return only the certificates in PEM text, without any private key; raises FormatError if there are none."""
+    """Return the certificates from PEM input, as PEM and without any private key.
+
+    Raises FormatError if the input has no certificates.
+    """
     try:
         return b"".join(item.public_bytes(Encoding.PEM) for item in load_pem_x509_certificates(pem))
     except ValueError:
@@ -154,7 +157,7 @@ def verify_signature_and_chain(
         raise FormatError("two certificates have the same subject name")
     key, *_ = [_get_p384_key(loaded) for loaded in certificates]  # the library's default policy would also accept P-256
     if len(signature) != ES384_SIGNATURE_BYTES:
-        raise FormatError("not an ES384 signature")
+        raise FormatError(f"an ES384 signature must be {ES384_SIGNATURE_BYTES} bytes long, not {len(signature)}")
     _verify_chain(leaf, others, roots, now)
     half = ES384_SIGNATURE_BYTES // 2
     der = encode_dss_signature(int.from_bytes(signature[:half]), int.from_bytes(signature[half:]))
@@ -170,7 +173,7 @@ def _load_certificate(der: bytes) -> Certificate:
         algorithm = certificate.public_key_algorithm_oid
         signed_with = certificate.signature_algorithm_oid
     except Exception:  # noqa: BLE001 - the library raises several kinds of exceptions for malformed input
-        raise FormatError("not a certificate") from None
+        raise FormatError("the data is not a valid X.509 certificate") from None
     # Stops a denial of service: the library may take minutes to load other types of keys.
     if algorithm != PublicKeyAlgorithmOID.EC_PUBLIC_KEY:
         raise FormatError("a certificate's key is not a P-384 key")
@@ -207,7 +210,7 @@ def _verify_chain(leaf: Certificate, others: list[Certificate], roots: TrustRoot
     try:
         verifier.verify(leaf, others)
     except VerificationError:
-        raise SignatureError("the attestation document's certificate does not lead to a root of trust") from None
+        raise SignatureError("the attestation document's certificate does not chain to a trusted root") from None
 
 
 def _require_cert_sign_usage(_policy: Policy, _certificate: Certificate, usage: KeyUsage) -> None:

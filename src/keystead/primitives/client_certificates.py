@@ -67,10 +67,10 @@ def read_client_certificate(content: bytes) -> tuple[bytes, int]:
 
 
 def has_subject_issuer_conflict(first: bytes, second: bytes) -> bool:
-    """Return whether the subject name of one DER certificate equals the issuer name of the other, CA-issued one.
+    """Return whether OpenSSL could mistake one of two DER certificates for the issuer of the other.
 
-    OpenSSL finds a certificate's issuer by name. If both are trust anchors, it would take the first for the issuer of
-    the second and verify the second with the wrong key, so that client's handshake would fail.
+    OpenSSL looks up issuers by name. Suppose that certificate A is issued by a CA, and that certificate B has that CA's
+    name as its subject. If both are trust anchors, OpenSSL verifies A with B's key, and handshakes with A fail.
     """
     names = _read_names(first), _read_names(second)
     return any(subject != issuer == other for (subject, issuer), (other, _) in (names, names[::-1]))

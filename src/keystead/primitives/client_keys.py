@@ -39,4 +39,4 @@ def _load_public_key(public: bytes) -> ec.EllipticCurvePublicKey:
     try:
         return ec.EllipticCurvePublicKey.from_encoded_point(ec.SECP256R1(), public[len(_SPKI_PREFIX) :])
     except ValueError:
-        raise FormatError("not a point on the curve") from None
+        raise FormatError("the public key is not a point on the P-256 curve") from None

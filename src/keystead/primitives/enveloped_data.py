@@ -87,7 +87,10 @@ def load_recipient_key(public: bytes) -> RSAPublicKey:
 
 
 def encrypt_enveloped_data(public: bytes, plaintext: Buffer, source: RandomSource) -> bytes:
-    """Return the plaintext encrypted to an RSA key in a SubjectPublicKeyInfo; raises FormatError."""
+    """Encrypt ``plaintext`` for the holder of an RSA key, and return it as CMS EnvelopedData.
+
+    ``public`` is the RSA key as a SubjectPublicKeyInfo. Raises FormatError if that key is invalid.
+    """
     identifier = SubjectKeyIdentifier.from_public_key(load_recipient_key(public)).digest
     key, iv = bytearray(_AES_KEY_BYTES), bytearray(_AES_BLOCK_BYTES)
     try:

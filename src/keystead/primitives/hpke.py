@@ -31,7 +31,7 @@ class RecipientKey:
     __slots__ = ("_private", "_secret", "public")
 
     public: bytes
-    """The public key, for ``seal_to``."""
+    """The public key, for ``encrypt_to_public_key``."""
 
     def __init__(self, secret: Secret) -> None:
         """Use ``generate`` or ``from_secret``."""
@@ -63,9 +63,10 @@ class RecipientKey:
         return self._secret
 
     def open(self, info: bytes, sealed: bytes) -> Secret:
-        """Decrypt a message that was sealed to this key with this ``info``; raises SealError.
+        """Decrypt a message that was encrypted to this key with the same ``info``; raises SealError.
 
-        The plaintext must have at least two bytes, because CPython shares shorter objects and they cannot be erased.
+        The plaintext must be at least two bytes long. CPython uses one global object for each shorter ``bytes`` value,
+        so such a plaintext could not be erased from memory.
         """
         try:
             return Secret.from_library_bytes(_suite.decrypt(sealed, self._private, info))
@@ -76,9 +77,9 @@ class RecipientKey:
 
 
 def seal_to(public: bytes, info: bytes, plaintext: Buffer) -> bytes:
-    """Return encapsulation, ciphertext and tag for a public key; raises FormatError if the key is invalid.
+    """Encrypt ``plaintext`` to an HPKE public key; raises FormatError if the key is invalid.
 
-    ``info`` binds the message to its purpose.
+    The result consists of the encapsulated key, the ciphertext and the tag. ``info`` binds the message to its purpose.
     """
     try:
         mlkem = MLKEM768PublicKey.from_public_bytes(public[:_MLKEM_PUBLIC_KEY_BYTES])

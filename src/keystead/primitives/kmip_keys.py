@@ -68,7 +68,10 @@ def generate_rsa_key_pair(bits: int) -> tuple[bytes, bytes]:
 
 
 def convert_rsa_private_key(der: bytes, *, pkcs1: bool) -> tuple[bytes, int]:
-    """Return a private key in PKCS #1 or PKCS #8, and its length in bits; raises FormatError."""
+    """Re-encode a DER RSA private key as PKCS #1 if ``pkcs1`` is true, and otherwise as PKCS #8.
+
+    Returns the encoded key and its size in bits. Raises FormatError.
+    """
     try:
         # The key is only encoded again, never used, and testing its primes would block the service for too long.
         key = serialization.load_der_private_key(der, None, unsafe_skip_rsa_key_validation=True)

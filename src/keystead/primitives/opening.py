@@ -12,7 +12,7 @@ from keystead.primitives.secret import Buffer, Secret, wipe
 
 
 def open_key(key: Key, label: Label, nonce: bytes, sealed: Buffer, aad: bytes) -> Secret:
-    """Return the sealed plaintext as a secret; raises SealError."""
+    """Decrypt ``sealed``, and return the plaintext as a ``Secret`` that can be wiped; raises SealError."""
     secret = Secret.zeros(max(0, len(sealed) - OVERHEAD_BYTES))
     try:
         open_into(derive_message_key(key, label, nonce), sealed, aad, secret.view)

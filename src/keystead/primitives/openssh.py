@@ -89,7 +89,7 @@ def decode_base64(text: str) -> bytes:
     try:
         return base64.b64decode(text, validate=True)
     except (binascii.Error, ValueError):
-        raise FormatError("not base64") from None
+        raise FormatError("the SSH key or signature is not valid base64") from None
 
 
 class OperatorPublicKey(msgspec.Struct, frozen=True, kw_only=True):
@@ -112,12 +112,12 @@ class OperatorPublicKey(msgspec.Struct, frozen=True, kw_only=True):
 
     @classmethod
     def from_wire(cls, wire: bytes) -> "OperatorPublicKey":
-        """Return the public key of a binary encoding; raises FormatError."""
+        """Decode a public key from the SSH wire format; raises FormatError."""
         reader = SshReader(wire)
         kind = reader.read_string()
         ed25519 = reader.read_string()
         if len(ed25519) != _ED25519_KEY_BYTES:
-            raise FormatError("not an Ed25519 public key")
+            raise FormatError("the SSH public key is not an Ed25519 key")
         if kind == ED25519_KEY_TYPE.encode():
             reader.expect_end()
             return cls(kind=ED25519_KEY_TYPE, ed25519=ed25519)
@@ -165,7 +165,7 @@ class OperatorKey:
 
     @classmethod
     def load(cls, pem: bytes, comment: str = "") -> "OperatorKey":
-        """Return the key of an OpenSSH private key file without a passphrase; raises FormatError."""
+        """Load the key from an unencrypted OpenSSH private key file; raises FormatError."""
         try:
             key = load_ssh_private_key(pem, password=None)
         except (ValueError, TypeError, UnsupportedAlgorithm):
@@ -201,13 +201,13 @@ class OperatorKey:
         return encode_sshsig(self.public, namespace, wire)
 
     def derive_mac(self, label: Label) -> Mac:
-        """Derive a MAC that only the holder of this key can compute or verify."""
+        """Return an HMAC object whose key is derived from this private key and ``label``."""
         with Secret.zeros(_ED25519_KEY_BYTES) as key:
             derive(self._key.private_bytes_raw(), label, b"", key.view)
             return Mac(key.view)
 
     def sign_ed25519(self, label: Label, message: bytes) -> bytes:
-        """Return the raw Ed25519 signature (64 bytes) over label, zero byte and message."""
+        """Return the raw 64-byte Ed25519 signature of ``label || 0x00 || message``."""
         return self._key.sign(label.value + b"\x00" + message)
 
 
@@ -266,7 +266,7 @@ def _parse_signature(namespace: str, signature: bytes) -> _SshSignature:
     """Split an SSHSIG signature into its fields; raises FormatError."""
     reader = SshReader(signature)
     if reader.read_bytes(len(_MAGIC)) != _MAGIC or reader.read_bytes(4) != struct.pack(">I", _SSHSIG_VERSION):
-        raise FormatError("not an SSH signature of version 1")
+        raise FormatError("the signature is not in the SSHSIG version 1 format")
     signer = reader.read_string()
     # Stops a signature that the operator made for another purpose, such as a Git commit, from counting here.
     if reader.read_string() != namespace.encode():
@@ -286,7 +286,7 @@ def _parse_signature(namespace: str, signature: bytes) -> _SshSignature:
 
 
 def _rebuild_fido_message(public: OperatorPublicKey, signed: bytes, wire: bytes) -> tuple[bytes, bytes]:
-    """Return the bytes that a FIDO device signed, and its signature; raises SignatureError."""
+    """Return the message that a FIDO security key signed, and the raw Ed25519 signature; raises SignatureError."""
     signature, trailer = wire[:_ED25519_SIGNATURE_BYTES], wire[_ED25519_SIGNATURE_BYTES:]
     # Stops malware on the operator's computer from signing with a security key that is merely plugged in.
     if len(trailer) != _FIDO_TRAILER_BYTES or not trailer[0] & _USER_PRESENT_FLAG:

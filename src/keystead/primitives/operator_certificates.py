@@ -47,7 +47,7 @@ def read_certificate_key(certificate: bytes) -> bytes:
             if isinstance(key, Ed25519PublicKey):
                 return key.public_bytes_raw()
     except Exception:  # noqa: BLE001 - the library raises several kinds of exceptions for malformed input
-        raise FormatError("not a certificate") from None
+        raise FormatError("the data is not a valid X.509 certificate") from None
     raise FormatError("the certificate's key is not an Ed25519 key")
 
 

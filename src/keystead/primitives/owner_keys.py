@@ -15,22 +15,22 @@ _SUSPENSION_WRAPPING_ALGORITHM: Final = "RSAES_OAEP_SHA_256"
 
 
 def convert_public_key_to_der(encoded: bytes) -> bytes:
-    """Return an RSA public key in PEM or DER as a SubjectPublicKeyInfo in DER; raises FormatError."""
+    """Convert an RSA public key from PEM or DER to a DER-encoded SubjectPublicKeyInfo; raises FormatError."""
     load = serialization.load_pem_public_key if _PEM_MARKER in encoded else serialization.load_der_public_key
     try:
         key = load(encoded)
     except (ValueError, UnsupportedAlgorithm):
-        raise FormatError("it is not a public key in PEM or DER") from None
+        raise FormatError("the file does not contain a public key in PEM or DER format") from None
     if not isinstance(key, rsa.RSAPublicKey):
-        raise FormatError("it is not an RSA key")
+        raise FormatError("the key is not an RSA key")
     return key.public_bytes(serialization.Encoding.DER, serialization.PublicFormat.SubjectPublicKeyInfo)
 
 
 def decrypt_suspension_key(private_key: bytes, lock: bytes, read_passphrase: Callable[[], bytes]) -> bytes:
-    """Use the owner's RSA private key to decrypt ``lock``, the wrapped key that protects a suspended KMS key.
+    """Decrypt the symmetric key that protects a suspended KMS key, using the owner's RSA private key.
 
-    The result decrypts the suspended key's material. Raises FormatError for an unusable private key, and SealError for
-    the wrong one.
+    ``lock`` is the RSA ciphertext. Raises FormatError if the private key is unusable, and SealError if it is the wrong
+    one.
     """
     load = serialization.load_pem_private_key if _PEM_MARKER in private_key else serialization.load_der_private_key
     try:
@@ -39,10 +39,12 @@ def decrypt_suspension_key(private_key: bytes, lock: bytes, read_passphrase: Cal
         except TypeError:  # the library's error for a missing passphrase
             key = load(private_key, read_passphrase())
     except (TypeError, ValueError, UnsupportedAlgorithm):
-        raise FormatError("it is not a private key in PEM or DER, or the passphrase is wrong") from None
+        raise FormatError(
+            "the file does not contain a private key in PEM or DER format, or the passphrase is wrong"
+        ) from None
     if not isinstance(key, rsa.RSAPrivateKey):
-        raise FormatError("it is not an RSA key")
+        raise FormatError("the key is not an RSA key")
     try:
         return key.decrypt(lock, get_oaep_padding(_SUSPENSION_WRAPPING_ALGORITHM))
     except ValueError:
-        raise SealError("the key was suspended with another key pair") from None
+        raise SealError("this private key does not match the public key that was used to suspend the KMS key") from None

@@ -211,10 +211,11 @@ class PrivateKey:
 
 
 def _load_untrusted_key(spec: str, encoded: Buffer) -> object:
-    """Load a private key, and validate it fully if it matches this spec.
+    """Load an untrusted private key. An RSA key is fully validated only if it has the size that ``spec`` requires.
 
-    Validating an RSA key takes up to a second at supported sizes, and a minute at others. To stop a denial of service,
-    the sizes of its modulus and primes (FIPS 186-5, section A.1.1) are checked first.
+    An RSA key of another size is returned unvalidated, and the caller must reject it. Validation takes up to a second
+    for supported sizes, but can take a minute for unsupported ones. To stop a denial of service, the sizes of the
+    modulus and the primes (FIPS 186-5, section A.1.1) are therefore checked first.
     """
     key = load_der_private_key(encoded, None, unsafe_skip_rsa_key_validation=True)
     if isinstance(key, rsa.RSAPrivateKey) and key.key_size == RSA_BITS.get(spec):
@@ -225,7 +226,10 @@ def _load_untrusted_key(spec: str, encoded: Buffer) -> object:
 
 
 def _locate_primes(encoded: Buffer) -> tuple[range, range]:
-    """Return the positions of the primes in a parsed RSA key as PKCS #8 (RFC 8017, section A.1.2)."""
+    """Return the byte ranges of the two primes in a PKCS #8 RSA private key (RFC 8017, section A.1.2).
+
+    The caller must already have parsed the key successfully.
+    """
     offset = _locate_der_content(encoded, 0).start
     for _ in ("version", "algorithm"):
         offset = _locate_der_content(encoded, offset).stop
@@ -245,7 +249,7 @@ def _locate_der_content(encoded: Buffer, offset: int) -> range:
 
 
 def _extract_material(spec: str, key: object) -> bytearray:
-    """Return the key's material; raises FormatError if it is of another spec."""
+    """Return the key material of a loaded private key; raises FormatError if the key does not match ``spec``."""
     match key:
         case rsa.RSAPrivateKey() if key.key_size == RSA_BITS[spec] and _get_public_exponent(key) == RSA_PUBLIC_EXPONENT:
             return _encode_pkcs8(key)

@@ -65,8 +65,8 @@ def disable_memory_dumps() -> None:
 def harden_process(*, strict: bool, confined: bool = False) -> HardeningStatus:
     """Enable all protections that the host allows, and report which are active.
 
-    ``confined`` also installs the seccomp filter, for security modules; afterwards the process cannot start a program
-    or load a library. With ``strict``, this raises OperatorError if any protection is missing.
+    If ``confined`` is true, as it is in security modules, the seccomp filter is installed too. The process then cannot
+    start a program or load a library. If ``strict`` is true, a missing protection raises OperatorError.
     """
     libc = ctypes.CDLL(None, use_errno=True)
     disable_memory_dumps()

@@ -30,7 +30,10 @@ ED25519_OID: Final = bytes.fromhex("06032b6570")
 
 
 def has_algorithm_identifier(encoded: Buffer, prefix_pattern: re.Pattern[bytes], algorithm: bytes) -> bool:
-    """Whether untrusted DER starts with this prefix, followed by this algorithm identifier."""
+    """Check the algorithm of a DER-encoded key without parsing the key.
+
+    Returns true if ``encoded`` starts with a match of ``prefix_pattern`` that is directly followed by ``algorithm``.
+    """
     prefix = prefix_pattern.match(encoded)
     return prefix is not None and bytes(encoded[prefix.end() : prefix.end() + len(algorithm)]) == algorithm
 

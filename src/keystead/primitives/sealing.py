@@ -131,9 +131,9 @@ class MessageKey:
         return self.cipher.encrypt(encode_gcm_nonce(number), plaintext, aad) + self._commitment
 
     def seal_in_parts(self, plaintext: Buffer, aad: bytes) -> tuple[bytes, bytes]:
-        """Encrypt like ``seal``, but return the ciphertext with its tag and the key commitment separately.
+        """Encrypt like ``seal``, but return two values: ``(ciphertext + tag, key commitment)``.
 
-        This saves copying a large ciphertext to concatenate the two.
+        This avoids copying a large ciphertext just to append the commitment.
         """
         return self.cipher.encrypt(encode_gcm_nonce(0), plaintext, aad), self._commitment
 
@@ -145,7 +145,10 @@ class MessageKey:
             raise SealError("the sealed data failed authentication") from None
 
     def verify_commitment(self, sealed: Buffer) -> memoryview:
-        """Verify the commitment, and return the ciphertext with its tag; raises SealError."""
+        """Check that ``sealed`` ends with this key's commitment, and return the bytes before the commitment.
+
+        Raises SealError if the data was encrypted under a different key.
+        """
         # Stops ciphertexts that are crafted to decrypt under several keys, as in partitioning oracle attacks (M10).
         if not hmac.compare_digest(self._commitment, sealed[-COMMITMENT_BYTES:]):
             raise SealError("the data was not sealed with this key for this purpose")
@@ -161,9 +164,9 @@ def seal(key: Key, label: Label, nonce: bytes, plaintext: Buffer, aad: bytes) ->
 
 
 def unseal(key: Key, label: Label, nonce: bytes, sealed: Buffer, aad: bytes) -> bytes:
-    """Return the plaintext, which must not be a key.
+    """Decrypt ``sealed``; raises SealError unless ``seal`` produced it with the same key, label, nonce and ``aad``.
 
-    Raises SealError unless ``seal`` made the ciphertext with the same arguments.
+    Do not use this function to decrypt keys, because the returned ``bytes`` cannot be wiped.
     """
     return derive_message_key(key, label, nonce).unseal(sealed, aad)
 
@@ -174,7 +177,7 @@ def encode_gcm_nonce(number: int) -> bytes:
 
 
 def derive_message_key(key: Key, label: Label, nonce: bytes) -> MessageKey:
-    """Derive the key of the messages with this nonce; raises SealError if the nonce has the wrong size."""
+    """Derive an encryption key from ``key``, ``label`` and ``nonce``; raises SealError if the nonce size is wrong."""
     if len(nonce) != NONCE_BYTES:
         raise SealError("the nonce has the wrong size")
     return MessageKey(key, label, nonce)

@@ -126,10 +126,10 @@ class _ArgumentRule(NamedTuple):
 
 
 def install_filter() -> bool:
-    """Install the filter for this thread and all threads that it starts; return whether it is active.
+    """Install the seccomp filter for this thread and all threads that it starts; return whether it is active.
 
-    The process must have set ``no_new_privs``. Nothing is installed on other architectures, in 32-bit programs, or with
-    a C library other than glibc, because those need other system calls.
+    The process must have set ``no_new_privs``. The filter is installed only in 64-bit programs that use glibc on x86-64
+    or AArch64, because other platforms need different system calls.
     """
     machine = platform.machine()
     if machine not in _AUDIT_ARCHITECTURES or sys.maxsize < 2**32 or platform.libc_ver()[0] != "glibc":
@@ -163,9 +163,10 @@ def _build_filter(machine: str) -> bytes:
 
 
 def _get_argument_rules() -> Mapping[str, _ArgumentRule]:
-    """Return the argument restrictions of some system calls.
+    """Return the restrictions on the arguments of some system calls.
 
-    They allow threads but no processes, only Unix sockets, signals only to this process, and no new executable memory.
+    The process may start threads, open Unix sockets and send signals to itself. It cannot start processes, open other
+    sockets, signal other processes or map new executable memory.
     """
     return {
         "clone": _ArgumentRule(0, (_CLONE_THREAD,), _CLONE_THREAD),

@@ -57,7 +57,8 @@ def _can_allocate_all_pages(mapping: mmap.mmap) -> bool:
     """Return whether the kernel can provide every page of the mapping. The check leaves nonzero bytes in the pages.
 
     Newer kernels charge a page to the user's memory limit only when it is first written. Beyond that limit, a direct
-    write would kill this process with SIGBUS. The check therefore writes through a system call, which only fails.
+    write would kill this process with SIGBUS. The check therefore writes through a system call, which returns an error
+    instead.
     """
     address = ctypes.addressof(ctypes.c_char.from_buffer(mapping))
     pages = range(address, address + len(mapping), mmap.PAGESIZE)
@@ -195,10 +196,10 @@ class Secret:
 
     @classmethod
     def from_library_bytes(cls, result: bytes) -> "Secret":
-        """Return a secret with the ``bytes`` that a library call returned, and erase the original.
+        """Copy a ``bytes`` object, such as the output of a cipher, into a new secret, and erase the original object.
 
-        The caller must hold the only reference. The result must have at least two bytes, because CPython shares shorter
-        objects.
+        The caller must hold the only reference to ``result``. ``result`` must be at least two bytes long, because
+        CPython uses one global object for each shorter value.
         """
         return cls.from_buffer(move_to_buffer(result))
 
@@ -215,7 +216,7 @@ class Secret:
             _arena.free(block)
 
     def equals(self, other: "Secret") -> bool:
-        """Whether both have the same bytes. Compares in constant time."""
+        """Return whether this secret and ``other`` contain the same bytes, comparing them in constant time."""
         return hmac.compare_digest(self.view, other.view)
 
     def __len__(self) -> int:

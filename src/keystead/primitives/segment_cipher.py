@@ -46,11 +46,14 @@ class SegmentCipher:
             self._cipher = AESGCM(derived.view)
 
     def encrypt(self, number: int, plaintext: Buffer, *, last: bool) -> bytes:
-        """Return a segment's ciphertext. Each number must be used only once."""
+        """Encrypt the segment with the index ``number``. An index must never be used twice in one stream."""
         return self._cipher.encrypt(_NONCE_LAYOUT.pack(self._prefix, number, last), plaintext, None)
 
     def decrypt(self, number: int, ciphertext: Buffer, *, last: bool) -> bytes:
-        """Return a segment's plaintext; raises SealError unless it is this segment of this stream."""
+        """Decrypt the segment with the index ``number``.
+
+        Raises SealError if the segment was altered, or comes from another position or another stream.
+        """
         try:
             return self._cipher.decrypt(_NONCE_LAYOUT.pack(self._prefix, number, last), ciphertext, None)
         except InvalidTag:

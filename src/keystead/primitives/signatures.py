@@ -64,7 +64,7 @@ class IdentityKey:
     def from_secret(cls, secret: Secret) -> "IdentityKey":
         """Build a key from its private bytes, taking ownership of them; raises FormatError for a wrong size."""
         if len(secret) != PRIVATE_KEY_BYTES:
-            raise FormatError("the private identity key has the wrong size")
+            raise FormatError("the module's private signing key has the wrong size")
         return cls(secret)
 
     def get_secret(self) -> Secret:
@@ -88,7 +88,10 @@ class IdentityKey:
 
 
 def verify(public: IdentityPublicKey, label: Label, message: bytes, signature: bytes) -> None:
-    """Raise SignatureError unless both signatures over this label and message verify."""
+    """Verify a hybrid signature of ``message`` for the purpose ``label``.
+
+    Raises SignatureError unless both its Ed25519 part and its ML-DSA-65 part are valid.
+    """
     verify_ed25519(public.ed25519, label, message, signature[:ED25519_SIGNATURE_BYTES])
     try:
         key = MLDSA65PublicKey.from_public_bytes(public.mldsa65)

@@ -82,7 +82,7 @@ def load_web_key(members: Mapping[str, object]) -> tuple[tuple[str, ...], bytes]
 
 
 def verify_web_signature(algorithm: str, public: bytes, message: bytes, signature: bytes) -> None:
-    """Raise SignatureError unless the signature verifies under a key that ``load_web_key`` returned."""
+    """Raise SignatureError unless the signature verifies under a key that ``load_json_web_key`` returned."""
     size = _ECDSA_COMPONENT_BYTES.get(algorithm)
     if size is not None:
         if len(signature) != 2 * size:

@@ -76,7 +76,7 @@ def wrap_key_for_hsm(modulus: bytes, key: Buffer) -> bytes:
         numbers = RSAPublicNumbers(RSA_PUBLIC_EXPONENT, int.from_bytes(modulus, "big"))
         public = numbers.public_key().public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)
     except ValueError:
-        raise FormatError("not a valid RSA modulus") from None
+        raise FormatError("the HSM's public key does not have a valid RSA modulus") from None
     with Secret.zeros(_HSM_HMAC_KEY_BYTES) as padded:
         padded.view[: len(key)] = key
         return encrypt(public, _HSM_WRAPPING_ALGORITHM, padded.view)
@@ -96,7 +96,7 @@ def unwrap_suspension_key(
     )
     validate(spec, private)
     if sha256(derive_public_key(spec, private)) != owner:
-        raise FormatError("the private key does not belong to the key's owner")
+        raise FormatError("not the private key of the owner who suspended the KMS key")
     return Secret.from_buffer(PrivateKey(spec, private).decrypt(SUSPENSION_WRAPPING_ALGORITHM, lock))
 
 

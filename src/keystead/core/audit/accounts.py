@@ -32,7 +32,7 @@ PRINCIPAL_ID_CONDITION_KEY: Final = "aws:userid"
 _MAX_ACCOUNT_RECORDS_BYTES: Final = 1024 * 1024
 """An account's records are split above this size, so that each piece fits into a lookup response."""
 _ACCOUNT_CHAIN_END_BYTES: Final = 60
-"""Approximate size of one account's entry in an AccountHashChainHeadsBlock."""
+"""Approximate size of one account's entry in an CheckpointBlock."""
 
 
 class AccountHashChainTracker:
@@ -46,7 +46,7 @@ class AccountHashChainTracker:
 
         ``version`` is the format version of the audit files. Version 1 has no separate hash chain for each account.
 
-        ``since`` has the same meaning as in AccountHashChainHeadsBlock.
+        ``since`` has the same meaning as in CheckpointBlock.
         """
         self.version: Final = version
         self.since: Final = since
@@ -54,7 +54,7 @@ class AccountHashChainTracker:
         self._pending_ends: dict[str, AccountHashChainHead] = {}
         """Chain ends that take effect once the last built block is written."""
         self._bytes_since_ends_block = inf
-        """Infinite until the first AccountHashChainHeadsBlock is written."""
+        """Infinite until the first CheckpointBlock is written."""
 
     def get_chain_head(self, account: str) -> AccountHashChainHead:
         """Return the newest position in an account's hash chain."""
@@ -78,24 +78,25 @@ class AccountHashChainTracker:
         self._bytes_since_ends_block += size
 
     def build_chain_heads_block_if_due(self) -> blocks.AccountHashChainHeadsBlock | None:
-        """Return a block that lists where each account's hash chain ends, for the start of an audit file.
+        """Return a checkpoint for the start of an audit file, or None if it is too early for another one.
 
-        Returns None if fewer bytes were written since the last such block than a new one would take. Otherwise, with
-        many accounts and short files, these blocks would take more space than the records.
+        A checkpoint lists the newest hash of each account's hash chain. It is due once the data written since the last
+        checkpoint is as large as a new checkpoint. This limit stops checkpoints from taking more space than the audit
+        records when there are many accounts and short files.
         """
         is_due = self.version > 1 and self._bytes_since_ends_block >= _ACCOUNT_CHAIN_END_BYTES * len(self.ends)
         return blocks.AccountHashChainHeadsBlock(self.since, dict(self.ends)) if is_due else None
 
     def commit_chain_heads_block(self) -> None:
-        """Record that an AccountHashChainHeadsBlock was written."""
+        """Reset the count of bytes written since the last checkpoint, which decides when the next one is due."""
         self._bytes_since_ends_block = 0
 
 
 def compute_chain_ends_after_first_file(first: Buffer) -> Mapping[str, AccountHashChainHead]:
-    """Compute each account's hash chain end for the first audit file, by converting it from format 1 to 2.
+    """Return the newest hash of each account's hash chain, computed from the records in the first audit file.
 
-    The first audit file of a new installation has format 1, because a module writes that format until the coordinator
-    tells it that newer formats are allowed.
+    The first audit file of a new installation is in format 1, which has no per-account hash chains. A module writes
+    that format until the coordinator tells it that newer formats are allowed.
     """
     accounts, view = AccountHashChainTracker(2, {}), memoryview(first)
     digest, end = blocks.INITIAL_CHAIN_DIGEST, 0
@@ -108,7 +109,10 @@ def compute_chain_ends_after_first_file(first: Buffer) -> Mapping[str, AccountHa
 
 
 def _append_encoded_records(uses: AccountRecords, written: list[bytes]) -> AccountHashChainHead:
-    """Append an account's encoded records to ``written``, split if they are large; return the new chain end."""
+    """Encode an account's audit records, append them to ``written``, and return the new head of its hash chain.
+
+    A large group of records is split into several smaller groups.
+    """
     content, half = blocks.ACCOUNT_RECORDS_CODEC.encode(uses), len(uses.uses) // 2
     if len(content) > _MAX_ACCOUNT_RECORDS_BYTES and half:
         end = _append_encoded_records(replace(uses, uses=uses.uses[:half]), written)
@@ -154,10 +158,11 @@ def _group_by_account(frame: RecordBlock) -> dict[str, RecordBlock]:
 
 
 def _count_authorized_keys(use: AuditRecord) -> int:
-    """Return how many of a record's keys, counted from the first, the caller was certainly authorized to use.
+    """Return N such that the caller was certainly authorized to use the first N KMS keys of an audit record.
 
-    That is all of them if the request, or any item of a batch, succeeded. It is none if the error can occur before
-    authorization. Any other error proves only that the first key was authorized, because keys are checked in order.
+    If the request or any item of a batch succeeded, all keys count. If the request failed with an error that can occur
+    before authorization, no key counts. After any other error only the first key counts, because keys are authorized in
+    order.
     """
     failures = [failure.partition(_BATCH_ITEMS_SEPARATOR) for failure in use.code.split("; ")]
     failed_items = sum([numbers.count(",") + 1 for _, _, numbers in failures if numbers])
@@ -184,7 +189,10 @@ def _redact_for_account(frame: RecordBlock, account: str) -> RecordBlock:
 
 
 def select_records(frame: RecordBlock | AccountRecords, uses: Sequence[AuditRecord]) -> RecordBlock:
-    """Return a block with only the given records, and only the claims and keys that they refer to."""
+    """Return a copy of a block of audit records that contains only the records in ``uses``.
+
+    The copy omits the caller details and KMS keys that none of these records refers to.
+    """
     standings = list(dict.fromkeys([use.claims_index for use in uses]))
     keys = list(dict.fromkeys([index for use in uses for index in use.keys]))
     return RecordBlock(

@@ -145,7 +145,10 @@ ACKNOWLEDGEMENT_CODEC: Final[StrictCodec[ArchiveAcknowledgement]] = StrictCodec(
 
 
 def sign_acknowledgement(acknowledgement: ArchiveAcknowledgement, key: OperatorKey) -> RemoveAuditFileRequest:
-    """Sign the archiver's confirmation that it stored an audit file; return it as a request to delete the file."""
+    """Build the archiver's request that a module delete an audit file.
+
+    The request contains the archiver's signed confirmation that the file is in the archive.
+    """
     encoded = ACKNOWLEDGEMENT_CODEC.encode(acknowledgement)
     return RemoveAuditFileRequest(encoded, key.sign(ACKNOWLEDGEMENT_SIGNATURE_NAMESPACE, encoded))
 
@@ -170,7 +173,10 @@ class RetentionPolicy(msgspec.Struct, frozen=True):
     """
 
     def has_expired(self, usage: LogDiskUsage, now: int) -> bool:
-        """Return whether the oldest audit file may be deleted once it is archived."""
+        """Return whether the oldest audit file is past its retention period, or the audit trail uses too much disk.
+
+        Even then, the file is deleted only after it has been archived.
+        """
         is_old = now - usage.changed > self.days * _DAY_MS
         return is_old or usage.size > self.share * (usage.size + usage.free)
 
@@ -189,7 +195,10 @@ def continues_archived_file(part: Buffer, archived: TrailReader) -> bool:
 
 
 def verify_audit_file(part: Buffer) -> TrailReader:
-    """Verify a single audit file and return the reader at its end; raises FormatError, SignatureError."""
+    """Verify a single audit file; raises FormatError, SignatureError.
+
+    Returns a ``TrailReader`` that has read the whole file, and so knows its last digest and record count.
+    """
     reader = TrailReader()
     for _ in reader.read(part):
         pass

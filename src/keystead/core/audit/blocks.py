@@ -86,7 +86,10 @@ Header: TypeAlias = ModuleAuditFileHeader | ServiceAuditFileHeader
 def build_header(
     public: IdentityPublicKey | OperatorPublicKey, part: int, uses: int, previous: bytes, version: Literal[1, 2] = 1
 ) -> Header:
-    """Return the header of an audit file whose writer has these public keys. Only modules write version 2."""
+    """Return the header of an audit file whose writer has the public keys ``public``.
+
+    ``version`` is the file format. It is ignored for authentication services, which always write format 1.
+    """
     if isinstance(public, OperatorPublicKey):
         return ServiceAuditFileHeader(1, public.ed25519, part, uses, previous)
     return ModuleAuditFileHeader(version, public.ed25519, public.mldsa65, part, uses, previous)
@@ -110,7 +113,7 @@ class AuditRecord(msgspec.Struct, frozen=True, array_like=True, gc=False):
 class RecordBlock(msgspec.Struct, frozen=True, array_like=True, tag=2, gc=False):
     """The audit records of one frame (a message with one or more requests), written before the module responds.
 
-    Audit files of version 2 use AccountBlock instead.
+    Audit files of version 2 use RecordsByAccountBlock instead.
     """
 
     time: int
@@ -181,7 +184,7 @@ class AccountBlock(msgspec.Struct, frozen=True, array_like=True, tag=6, gc=False
 Block = Header | RecordBlock | SignatureBlock | AccountHashChainHeadsBlock | AccountBlock
 _codec: Final[StrictCodec[Block]] = StrictCodec(Block, "a block of an audit trail")
 CHAIN_ENDS_BLOCK_PREFIX: Final = _codec.encode(AccountHashChainHeadsBlock(0, {}))[:-2]
-"""The first bytes of every encoded AccountHashChainHeadsBlock block."""
+"""The first bytes of every encoded CheckpointBlock."""
 ACCOUNT_RECORDS_CODEC: Final[StrictCodec[AccountRecords]] = StrictCodec(AccountRecords, "an account's uses")
 
 
@@ -206,7 +209,10 @@ def encode_audited_claims(claims: SharedClaims) -> bytes:
 
 
 def encode_block(block: Block, previous: bytes, mac: Mac) -> tuple[bytes, bytes]:
-    """Return the encoded block that follows the digest ``previous``, and its own digest."""
+    """Encode a block of an audit file, and return the encoded bytes and their digest.
+
+    ``previous`` is the digest of the preceding block, to which the new block is chained.
+    """
     content = _codec.encode(block)
     tag = mac.compute_tag(previous, content)
     digest = sha256(b"".join((previous, content, tag)))

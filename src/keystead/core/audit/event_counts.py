@@ -33,7 +33,7 @@ class CounterKey(NamedTuple):
 
 
 def iter_counters(records: AccountRecords) -> Iterator[CounterKey]:
-    """Yield the counters that these audit records increment: one for each record, and one for each of its keys."""
+    """Yield the counters to increment for these audit records: one per record, and one per KMS key in a record."""
     slot = records.time // TIME_SLOT_DURATION_MS
     for use in records.uses:
         account, caller, session, operation = _parse_claims(records.standings[use.claims_index])
@@ -45,7 +45,7 @@ def iter_counters(records: AccountRecords) -> Iterator[CounterKey]:
 
 @lru_cache(1024)
 def _parse_claims(encoded: bytes) -> tuple[str, str, str, str]:
-    """Return the caller's account, name and session name, and the operation."""
+    """Return the account, caller name, session name and operation from an audit record's encoded request details."""
     claims = decode_shared_claims(encoded)
     name = parse_user_name(claims.principal)
     if claims.attached is not None and claims.attached.role:
@@ -54,7 +54,7 @@ def _parse_claims(encoded: bytes) -> tuple[str, str, str, str]:
 
 
 def list_counted_operations(query: CountQuery) -> list[str]:
-    """Return the names of the operations whose category (``effect``) the query asks for."""
+    """Return the names of the API operations that ``query`` counts, based on the categories in ``query.effects``."""
     return [name for name, operation in OPERATIONS.items() if operation.effect in query.effects]
 
 
@@ -71,10 +71,11 @@ class ValidatedEventCounts(msgspec.Struct, frozen=True):
 def validate_event_counts(
     counts: AuditTrailCounts, query: CountQuery, ed25519: bytes | None, now: int
 ) -> ValidatedEventCounts:
-    """Validate the event counts that an event reader returned for one module; raises Refusal.
+    """Validate the audit event counts that the event reader service returned for one module; raises Refusal.
 
-    This verifies the module's signature on the end of the account's hash chain, but the counts themselves cannot be
-    verified. ``ed25519`` is the module's public key, or None if the module has left the domain.
+    The counts themselves cannot be verified. Only the statement that comes with them is verified: in it, the module has
+    signed the position of the account's newest event. ``ed25519`` is the module's public key, or None if the module has
+    left the domain.
     """
     if len(counts.periods) != query.periods:
         raise FormatError(f"the event reader counted {len(counts.periods)} periods instead of {query.periods}")

@@ -95,10 +95,11 @@ def verify_events(
     *,
     is_first: bool,
 ) -> VerifiedEvents:
-    """Verify an event reader's response about one module; raises Refusal if events are missing or altered.
+    """Verify the audit events returned for one security module; raises Refusal if any are missing or altered.
 
-    ``end`` is where the previous page ended, or None if it had no events of this module. ``ed25519`` is the module's
-    public key, or None if it is no longer a member. ``is_first`` is true for the first page.
+    ``end`` is the position in the account's hash chain at which the previous page stopped, or None if that page had no
+    events of this module. ``ed25519`` is the module's Ed25519 public key, or None if the module has left the domain.
+    ``is_first`` is true for the first page.
     """
     statement = verify_signed_chain_head(response.statement, response.module, query.account, ed25519)
     if statement is not None and is_first and query.end == UNBOUNDED_END_MS:
@@ -129,13 +130,13 @@ def verify_events(
 
 
 def _list_newest_entries(module: ModuleId, records: AccountRecords, last: int) -> list[AuditEntry]:
-    """Return the audit entries up to sequence number ``last``, newest first: at most a page and one extra."""
+    """Return at most MAX_EVENTS_PER_PAGE + 1 audit entries up to sequence number ``last``, newest first."""
     end = min(len(records.uses), last - records.before.uses)
     start = max(end - MAX_EVENTS_PER_PAGE - 1, 0)
     before = replace(records.before, uses=records.before.uses + start)
     found = list(iter_entries(module, replace(records, uses=records.uses[start:end], before=before)))
     if any(":" in entry.standing.action for entry in found):  # as in the trail of an authentication service
-        raise FormatError("the event reader returned events that cannot come from a security module")
+        raise FormatError("the audit events returned for a security module include actions that modules never perform")
     return found[::-1]
 
 
@@ -153,7 +154,7 @@ def verify_signed_chain_head(
     SIGNED_CHAIN_HEAD_CODEC.verify(ed25519, encoded)
     # Stops a reader from hiding events behind a genuine statement about another module or an idle account.
     if (statement.module, statement.account) != (module, account):
-        raise TrailBroken("the event reader returned a signed statement for a different module or account")
+        raise TrailBroken("cannot verify the audit events: their signature is for a different module or account")
     return statement
 
 
@@ -192,14 +193,14 @@ def _require_complete_chain(
     # Stops a reader from silently cutting off the old end of the chain.
     has_first = expected_end is None or expected_end.uses == 0 or (uses and uses[-1].time < start)
     if not (has_first or response.has_more or response.since):
-        raise TrailBroken("the event reader omitted the oldest events")
+        raise TrailBroken("the returned audit events are incomplete: the oldest events are missing")
 
 
 def select_one_result_per_module(results: Iterable[R]) -> list[R]:
-    """Return one result for each module, preferring a result whose hash chain the module has recently signed.
+    """Return one audit query result for each module, preferring a result that the module has recently signed.
 
-    The signature covers the module's real events. An event reader on another host therefore cannot replace them with
-    invented ones, unless the module is unreachable and no signed result exists.
+    Several hosts may report on the same module. This preference stops another host from substituting invented events,
+    unless the module is unreachable and no signed result exists.
     """
     trails: dict[ModuleId, R] = {}
     for candidate in results:
@@ -228,7 +229,10 @@ def pop_newest_entries(trails: Iterable[VerifiedEvents], limit: int) -> list[Aud
 def find_modules_with_unconfirmed_events(
     trails: Iterable[ModuleAuditQueryResult], members: Mapping[ModuleId, bytes]
 ) -> dict[ModuleId, int]:
-    """Return the modules whose events may be incomplete, each with the time up to which they are known (or 0)."""
+    """Return the modules whose newest audit events may be missing from the query results.
+
+    Each module maps to the time up to which its events are available, or to 0 if there is no result for the module.
+    """
     found = {trail.module: trail for trail in trails}
     return {
         module: found[module].until if module in found else 0

@@ -37,7 +37,7 @@ class IdentityAuditEvent(msgspec.Struct, frozen=True):
 def build_host_event(request_id: bytes, user: str, name: str, service: OperatorId) -> IdentityAuditEvent:
     """Return the audit event for a command that an operating system user ran on the host.
 
-    ``service`` is the operator ID of the authentication service whose audit trail records the event.
+    ``service`` identifies the authentication service whose audit trail records the event.
     """
     return IdentityAuditEvent(
         request_id, SharedClaims(f"{HOST_USER_PREFIX}{user}", "", "", f"{HOST_ACTION_PREFIX}:{name}", service, {})

@@ -42,7 +42,10 @@ class AuditEntry(msgspec.Struct, frozen=True, gc=False):
 
 
 def iter_entries(author: Author, block: blocks.RecordBlock | blocks.AccountRecords) -> Iterator[AuditEntry]:
-    """Yield the entries of a block, without trail-wide sequence numbers; raises FormatError for an invalid index."""
+    """Yield the entries of a block of audit records, without trail-wide sequence numbers.
+
+    Raises FormatError if the block's time is invalid, or if a record refers to a caller or key that the block lacks.
+    """
     if not 0 <= block.time < _MAX_TIMESTAMP_MS:
         raise FormatError("a block of an audit trail was written at no time")
     standings = [decode_shared_claims(standing) for standing in block.standings]
@@ -230,7 +233,7 @@ def is_self_contained(beginning: Buffer) -> bool:
 
 
 def derive_writer_id(header: blocks.Header) -> Author:
-    """Return the ID of an audit file's writer: a module's ID, or the operator ID of an authentication service."""
+    """Return the ID of the security module or authentication service that wrote an audit file."""
     if isinstance(header, blocks.ServiceAuditFileHeader):
         return derive_operator_id(OperatorPublicKey(kind=ED25519_KEY_TYPE, ed25519=header.ed25519))
     return derive_module_id(header.identity)

@@ -35,7 +35,7 @@ class TrailSigner(Protocol):
         """The public keys that verify the audit trail's signatures."""
 
     def derive_mac(self, label: Label) -> Mac:
-        """Return a MAC that only this process can verify."""
+        """Return an HMAC object whose key is derived from the signer's private key and ``label``."""
 
     def sign(self, label: Label, message: bytes) -> bytes:
         """Sign a message, with ``label`` for domain separation."""
@@ -105,7 +105,10 @@ class AuditTrail:
         return self._uses, self._digest
 
     def record(self, block: blocks.RecordBlock) -> None:
-        """Durably append a block of audit records. Raises NotWrittenDown if the disk is full or broken."""
+        """Append a block of audit records, and sync it to disk.
+
+        If the disk is full or broken, the write fails with the error ``NotWrittenDown``.
+        """
         self._enable_per_account_hash_chains()
         if self._size >= MAX_AUDIT_FILE_BYTES:
             self._finish_audit_file()
@@ -117,7 +120,10 @@ class AuditTrail:
         self._is_signed = False
 
     def _enable_per_account_hash_chains(self) -> None:
-        """Switch to one hash chain per account if the format level permits it; raises NotWrittenDown."""
+        """Switch to one hash chain per account, as soon as the installation allows that newer file format.
+
+        Raises ``NotWrittenDown`` if the audit trail cannot be written.
+        """
         if self._accounts.version == 1 and self._permitted.allows(accounts.MIN_FORMAT_LEVEL):
             self._finish_audit_file()
             if self._part == 1:
@@ -130,9 +136,10 @@ class AuditTrail:
                 )
 
     def get_account_chain_head(self, account: str) -> blocks.AccountHashChainHead:
-        """Return the end of an account's hash chain in a module's audit trail.
+        """Return the head (newest link) of an account's hash chain in a module's audit trail.
 
-        Raises NeedsHigherLevel or NotReady while records are not yet separated by account, and NotWrittenDown.
+        Raises NeedsHigherLevel or NotReady if the records are not separated by account yet. Raises ``NotWrittenDown``
+        if the audit trail cannot be written.
         """
         self._enable_per_account_hash_chains()
         if self._accounts.version == 1:
@@ -145,7 +152,10 @@ class AuditTrail:
         return self._accounts.since
 
     def sign(self) -> None:
-        """Sign the hash chain up to the last block, unless it is already signed; raises NotWrittenDown."""
+        """Sign the hash chain up to the last block, unless it is already signed.
+
+        Raises ``NotWrittenDown`` if the signature cannot be written to disk.
+        """
         if self._is_signed:
             return
         self._ensure_open_audit_file()
@@ -153,12 +163,18 @@ class AuditTrail:
         self._is_signed = True
 
     def require_writable_disk(self) -> None:
-        """Raise NotWrittenDown if the last write failed and the disk still does not accept data."""
+        """After a failed write, check that the disk is writable again by starting a new audit file.
+
+        Raises ``NotWrittenDown`` if that write fails too.
+        """
         if self._has_failed:
             self._start_audit_file()
 
     def rotate_file_if_older(self, moment: int) -> None:
-        """Finish the current audit file if its first record is older than ``moment``; raises NotWrittenDown."""
+        """Finish the current audit file if its first record was written before the time ``moment``.
+
+        Raises ``NotWrittenDown`` if the disk write fails.
+        """
         if self._size and self._first_record_time < moment:
             self._finish_audit_file()
 
@@ -195,13 +211,16 @@ class AuditTrail:
         return self._log.read(part, start, size)
 
     def remove(self, part: int, digest: bytes) -> None:
-        """Delete the oldest audit file, which must end with this digest.
+        """Delete the oldest audit file, after checking that it matches its archived copy.
 
-        Raises NotArchived, NotWrittenDown, OSError.
+        ``digest`` is the digest of the last block in the archived copy. Raises NotArchived if the file must not be
+        deleted, and ``NotWrittenDown`` or OSError if the disk fails.
         """
         # Even the archiver cannot cut a hole into the audit trail, or delete a file that a restart needs.
         if part != self.get_disk_usage().oldest or self.is_file_needed_for_restart(part):
-            raise errors.NotArchived(f"cannot delete audit file {part}: it is not the oldest, or a restart needs it")
+            raise errors.NotArchived(
+                f"cannot delete audit file {part}: it is not the oldest file, or the service needs it to restart"
+            )
         # If the archived copy is truncated or altered, deleting the original would destroy evidence.
         if read_header(self._log.read(part + 1, 0, _HEADER_READ_BYTES)).previous != digest:
             raise errors.NotArchived(f"audit file {part} differs from its archived copy")
@@ -242,10 +261,13 @@ class AuditTrail:
 
 
 class MultiProcessAuditTrail(AuditTrail):
-    """An audit trail that several processes write. A writer must hold their shared lock and call ``catch_up`` first."""
+    """An audit trail that several processes write. A writer must hold their shared lock and call ``sync_with_other_processes`` first."""
 
     def _resume(self) -> None:
-        """Reset the position without reading the disk, which is safe only under the lock; ``catch_up`` reads it."""
+        """Reset this object to the state of an empty audit trail.
+
+        Reading the disk is safe only while holding the lock, so ``sync_with_other_processes`` does that later.
+        """
         self._part, self._uses, self._digest, self._is_signed, self._size = 0, 0, blocks.INITIAL_CHAIN_DIGEST, True, 0
 
     @property
@@ -257,13 +279,13 @@ class MultiProcessAuditTrail(AuditTrail):
         return max(self._log.get_newest_file_number() - 1, 0)
 
     def is_file_needed_for_restart(self, part: int) -> bool:
-        """Return whether an audit file is the newest one."""
+        """Return whether an audit file is the newest one, which a service reads when it restarts."""
         return part >= self._log.get_newest_file_number()
 
     def rotate_file_if_older(self, moment: int) -> None:
-        """Start a new audit file if the first record of the current one is older than ``moment``.
+        """Start a new audit file if the current file's first record was written before the time ``moment``.
 
-        Raises NotWrittenDown, and the errors of ``catch_up``.
+        Raises ``NotWrittenDown`` if the disk write fails. Errors from ``sync_with_other_processes`` propagate.
         """
         self.catch_up()
         first = next(TrailReader().read(self._log.read(self._part)), None) if self._size else None

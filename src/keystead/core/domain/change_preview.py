@@ -97,9 +97,10 @@ def format_request_kind(kind: RequestKind) -> str:
 def preview_change(
     before: DomainState, request: change_request.ChangeRequest, history: HostHistory = EMPTY_HOST_HISTORY
 ) -> ChangePreview:
-    """Describe how a request changes a state. ``history`` matters only for the removal of hosts.
+    """Describe what a change request would do to the domain, whose current state is ``before``.
 
-    If the request does not apply to the state, the errors of ``succession.apply_request`` pass through.
+    ``history`` records which services joined with which host, and is needed only for requests that remove a host. If
+    the request cannot be applied, errors from ``succession.apply_request`` propagate.
     """
     warnings = (
         *_collect_warnings(before, request.change),
@@ -116,7 +117,7 @@ def preview_change(
 
 
 def list_state_warnings(state: DomainState) -> tuple[str, ...]:
-    """Return the warnings that apply to a state, regardless of the change that led to it."""
+    """Return warnings about a domain's configuration, such as having only one security module."""
     warnings = (_MEMORY_ONLY_WARNING,) if state.is_memory_only else ()
     if len(state.members) > 1:
         return warnings
@@ -184,13 +185,17 @@ def describe_operator(operator: Operator) -> str:
 
 
 def describe_domain_key(entry: DomainKeyEntry, state: DomainState) -> str:
-    """Describe a domain key in one line: id, first version and status."""
+    """Describe a domain key in one line: its ID, the version of the domain that added it, and its status."""
     newest = ", encrypts new data" if entry.id == state.newest_key_id else ""
     return f"{format_short_id(entry.id)}  since version {entry.added_version}  {entry.status.name.lower()}{newest}"
 
 
 def describe_sealing_key_record(holder: SealingKeyRecord, state: DomainState) -> str:
-    """Describe a module's sealing key in one line: module, digest, root secret storage, domain versions and status."""
+    """Describe in one line a public key with which a module receives or received domain keys.
+
+    The line shows the module's name, the key's digest, how the module protects the key on disk, the versions of the
+    domain that used the key, and the key's status.
+    """
     name = format_module_name(holder.module, state)
     until = f" to {holder.until - 1}" if holder.until else ""
     versions = f"versions {holder.since}{until}" if until else f"since version {holder.since}"

@@ -133,7 +133,9 @@ class DamagedKey(msgspec.Struct, frozen=True, array_like=True):
     def __post_init__(self) -> None:
         """Reject a string that is not a key ARN, and versions that are unsorted or duplicated."""
         if key_id_from_arn(self.key) is None or list(self.versions) != sorted(set(self.versions)):
-            raise ValueError("a damaged key needs a valid ARN, and sorted versions without duplicates")
+            raise ValueError(
+                "each entry in the list of damaged keys must have a valid key ARN and sorted, unique version numbers"
+            )
 
     @property
     def is_lost(self) -> bool:
@@ -174,8 +176,8 @@ class AddHost(msgspec.Struct, frozen=True, array_like=True, tag=int(RequestKind.
         listed = [operator.id for operator in self.operators]
         if listed != sorted(set(listed)) or any(Permission.GOVERN in entry.permissions for entry in self.operators):
             raise ValueError(
-                "the operators of a host's services must be sorted, without duplicates, and must not have the "
-                "'govern' permission to sign change requests"
+                "the services of a new host must be listed in order of ID, without duplicates; "
+                "none of them may have permission to sign change requests ('govern')"
             )
         others = [member.id for member in self.other_members]
         if others != sorted(set(others)) or self.member.id in others:
@@ -210,8 +212,8 @@ class RemoveHost(msgspec.Struct, frozen=True, array_like=True, tag=int(RequestKi
         """Reject ids that are unsorted or duplicated, and a request that removes nothing."""
         if not self.members and (self.lost or not self.operators):
             raise ValueError(
-                "a request to remove a host must list at least one module or operator, and can declare modules "
-                "lost only if it lists some"
+                "a request to remove a host must list at least one module or operator; "
+                "if it declares modules lost, it must list at least one module"
             )
         if any(list(ids) != sorted(set(ids)) for ids in (self.members, self.operators)):
             raise ValueError("the ids of the modules and operators to remove must be sorted, without duplicates")

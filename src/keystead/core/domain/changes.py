@@ -50,7 +50,9 @@ def apply_change(before: DomainState, request: change_request.ChangeRequest, com
     if isinstance(request.change, change_request.AddDomainKey):
         return _add_domain_key(before, request, commitments)
     if isinstance(request.change, change_request.CHANGES_WITHOUT_NEW_DOMAIN_TOKEN):
-        raise StateMismatch("this kind of request does not change the domain's state, so it produces no token")
+        raise StateMismatch(
+            "cannot create a new version of the domain: this kind of request does not change the domain"
+        )
     after = _CHANGE_FUNCTIONS[type(request.change)](before, request.change, request.predecessor)
     if not after.active_member_ids:
         raise StateMismatch("the domain would have no active member left")
@@ -137,8 +139,8 @@ def _remove_modules(before: DomainState, modules: Collection[bytes], *, lost: bo
         after = _remove_module(after, ModuleId(module))
     if not lost and may_lose_hsm_keys(before, modules):
         raise StateMismatch(
-            "the remaining modules joined after the domain key was created, so some customer keys may exist only in "
-            "the HSMs of the modules being removed: rotate the domain key first, which copies them"
+            "some customer keys may exist only in the HSMs of the modules that you are removing: "
+            "rotate the domain key first, so that these keys are copied to the HSMs of the modules that joined later"
         )
     return after
 
@@ -174,7 +176,7 @@ def may_lose_hsm_keys(before: DomainState, leaving: Collection[bytes]) -> bool:
 
 def _remove_module(before: DomainState, module: ModuleId) -> DomainState:
     if before.find_member(module) is None:
-        raise StateMismatch("the module is not a member")
+        raise StateMismatch("the module to remove is not a member of the domain")
     return _replace(
         before,
         members=tuple(member for member in before.members if member.id != module),
@@ -247,7 +249,7 @@ def _drop_domain_key(before: DomainState, change: change_request.DropDomainKey, 
     if entry is None or entry.status is not DomainKeyStatus.RETIRED:
         raise StateMismatch("there is no such domain key, or it is not retired")
     if list(change.parked) != sorted(set(change.parked)):
-        raise StateMismatch("the members to remove along with the domain key must be sorted by id, without duplicates")
+        raise StateMismatch("the request's list of modules to remove must be sorted by ID, without duplicates")
     after = before
     for parked in change.parked:
         after = _remove_module(after, ModuleId(parked))
@@ -274,11 +276,11 @@ def _drop_domain_key(before: DomainState, change: change_request.DropDomainKey, 
 def _require_new_sealing_keys_from_all(after: DomainState, renewed: list[Member]) -> None:
     offering = [member.id for member in renewed]
     if offering != sorted(set(offering)):
-        raise StateMismatch("the proposed sealing keys must be sorted by member id, with at most one for each member")
+        raise StateMismatch("the modules' new public keys must be sorted by module ID, with at most one key per module")
     if any(member.role is MemberRole.ACTIVE and member.id not in offering for member in after.members):
         raise StateMismatch(
-            "an active member has not proposed a new sealing key: request one from it, "
-            "or remove the member from the domain with --park"
+            "every active module must supply a new public key for this change, but at least one has not: "
+            "request the missing key, or use --park to remove that module from the domain"
         )
 
 
@@ -298,7 +300,10 @@ def _replace_sealing_key(before: DomainState, renewed: Member) -> DomainState:
 def _recover_domain(before: DomainState, change: change_request.RecoverDomain, _: bytes) -> DomainState:
     listed = [member.id for member in change.members]
     if listed != sorted(set(listed)) or change.members == before.members:
-        raise StateMismatch("the list of members in the recovery request is unchanged, unsorted or has duplicates")
+        raise StateMismatch(
+            "the modules in a recovery request must be sorted by ID, have no duplicates, "
+            "and differ from the domain's current members"
+        )
     after = before
     for member in before.members:
         if member.id not in listed:
@@ -307,7 +312,10 @@ def _recover_domain(before: DomainState, change: change_request.RecoverDomain, _
     holders = add_sealing_key_records(after.holders, joining, before.version + 1)
     after = _replace(after, members=change.members, holders=holders)
     if not any(member.role is MemberRole.ACTIVE and before.find_member(member.id) for member in after.members):
-        raise StateMismatch("no member that has the domain keys would remain active")
+        raise StateMismatch(
+            "after this recovery, no module that has the domain keys would remain active: "
+            "list at least one current member as active"
+        )
     return after
 
 

@@ -71,7 +71,9 @@ CODEC: Final[DocumentCodec[DomainToken]] = DocumentCodec(DomainToken, "keystead 
 
 
 def list_recipients(state: DomainState, change: DomainChange) -> tuple[Member, ...]:
-    """Return the members that can decrypt the domain keys in a token with this change, in the state's order.
+    """Return the members for which the domain keys are encrypted in the domain token that applies ``change``.
+
+    ``state`` is the domain after the change, and the result is in the order of ``state.members``.
 
     An active member that the change adds is excluded. An existing member sends it the keys after the token is
     installed, so a module that was approved but never joined gets no keys. The members that a recovery adds, and a new
@@ -101,7 +103,7 @@ def build_sealed_key_aad(domain: DomainId, version: int, key_id: DomainKeyId) ->
 
 
 def build_commitment_context(domain: DomainId, key_id: DomainKeyId) -> bytes:
-    """Return the derivation context for the commitment to a domain key."""
+    """Return the KDF context for deriving a domain key's commitment, a public value that identifies the key."""
     return join_length_prefixed(domain, key_id)
 
 

@@ -34,7 +34,7 @@ def compute_document_fingerprint(document: bytes) -> str:
 
 
 def compute_host_fingerprint(change: change_request.AddHost) -> str:
-    """Return the fingerprint of a new host. It covers all that a quorum approves: its modules and service keys."""
+    """Return the fingerprint of a new host, which covers the host's modules and the public keys of its services."""
     return compute_document_fingerprint(_HOST_CODEC.encode(change))
 
 
@@ -46,7 +46,10 @@ def compute_operator_fingerprint(operator: Operator) -> str:
 def list_fingerprint_checks(
     change: change_request.DomainChange, before: DomainState | None = None
 ) -> Iterator[FingerprintCheck]:
-    """Yield the fingerprints to compare before approving a change. Keys already in the domain need no check."""
+    """Yield the fingerprint of each module, host or operator that a change adds, for approvers to compare.
+
+    A recovery or a new operator entry may repeat public keys that the domain already has. These are skipped.
+    """
     match change:
         case change_request.AddMember(member):
             yield _build_module_check(member)

@@ -116,21 +116,22 @@ def verify_operator_signatures(genesis_body: bytes, signatures: tuple[OperatorSi
     # No quorum rule is in force yet, so everyone must sign. This stops a founder from listing others under rules that
     # they never saw.
     if [signature.operator for signature in signatures] != [operator.id for operator in state.operators]:
-        raise SignatureError("not all operators signed the genesis")
+        raise SignatureError("the document that creates the domain is not signed by all of the domain's operators")
     for operator, signature in zip(state.operators, signatures, strict=True):
         verify_sshsig(operator.public, SSHSIG_NAMESPACE, genesis_body, signature.signature)
     return state
 
 
 def verify_genesis(encoded: bytes) -> DomainState:
-    """Return version 0 of the state if all members and operators signed.
+    """Verify the document that creates a domain, and return the domain's initial state.
 
-    Raises FormatError, SignatureError, UnsatisfiableRule.
+    Every module and operator that the document lists must have signed it. Raises FormatError, SignatureError,
+    UnsatisfiableRule.
     """
     genesis = CODEC.decode(encoded)
     state = verify_operator_signatures(genesis.body, genesis.operators)
     if [signature.member for signature in genesis.members] != [member.id for member in state.members]:
-        raise SignatureError("not all members signed the genesis")
+        raise SignatureError("the document that creates the domain is not signed by all of the domain's modules")
     for member, signature in zip(state.members, genesis.members, strict=True):
         verify(member.identity, Label.GENESIS, genesis.body, signature.signature)
     return state
@@ -144,6 +145,8 @@ def _validate_body(body: GenesisBody) -> None:
     if len({member.sealing for member in body.members}) != len(member_ids):
         raise FormatError("two members have the same sealing key")
     if all(member.role is not MemberRole.ACTIVE for member in body.members):
-        raise FormatError("no member of the new domain is active: at least one must not be a recovery member")
+        raise FormatError(
+            "a new domain needs at least one active module, but all of its modules are offline recovery modules"
+        )
     governors = {operator.id for operator in body.operators if Permission.GOVERN in operator.permissions}
     check_rules(body.rules, governors)

@@ -42,9 +42,10 @@ CODEC: Final[DocumentCodec[DestructionAttestation]] = DocumentCodec(
 
 
 def sign_destruction_attestation(domain: bytes, version: int, key: IdentityKey) -> DestructionAttestation:
-    """Sign a module's attestation that it has destroyed the sealing keys it replaced up to this domain version.
+    """Sign a module's attestation that it has destroyed its old private keys for receiving domain keys.
 
-    The module must already have destroyed them.
+    The attestation covers every key that was replaced in domain version ``version`` or earlier. The module must already
+    have destroyed these keys.
     """
     public = key.public
     signature = key.sign(Label.DESTRUCTION, _build_signed_content(domain, version, derive_module_id(public)))
@@ -52,7 +53,7 @@ def sign_destruction_attestation(domain: bytes, version: int, key: IdentityKey) 
 
 
 def verify_destruction_attestation(domain: bytes, encoded: bytes) -> tuple[ModuleId, int]:
-    """Verify a key destruction attestation, and return the signing module and the domain version.
+    """Verify a key destruction attestation; return the ID of the module that signed it, and the domain version.
 
     Raises FormatError, SignatureError, StateMismatch.
     """
@@ -93,7 +94,10 @@ SEALING_KEY_TRANSITIONS: Final[Mapping[tuple[SealingKeyStatus, SealingKeyEvent],
 
 
 def build_sealing_key_record(member: Member, version: int) -> SealingKeyRecord:
-    """Return the record of a member's sealing key, marked as in use from this domain version."""
+    """Return a record which states that a module receives domain keys with its current public key.
+
+    ``version`` is the first version of the domain that uses this public key.
+    """
     return SealingKeyRecord(member.id, sha256(member.sealing), member.slot, version)
 
 
@@ -105,7 +109,9 @@ def add_sealing_key_records(
     known = [holder.sealing for holder in (*holders, *fresh)]
     # Reusing a sealing key would keep old tokens readable after the key was reported as destroyed.
     if len(known) != len(set(known)):
-        raise StateMismatch("the sealing key was used before: give the module a new one")
+        raise StateMismatch(
+            "this domain has already used the module's encryption key: generate a new key for the module"
+        )
     return holders + fresh
 
 
@@ -129,38 +135,40 @@ def record_sealing_key_replacement(
 def record_member_departure(
     holders: tuple[SealingKeyRecord, ...], module: ModuleId, version: int
 ) -> tuple[SealingKeyRecord, ...]:
-    """Record that a member has left the domain, and that the destruction of its sealing key is unconfirmed.
+    """Record that a module has left the domain, and may still have its private key for receiving domain keys.
 
-    A member destroys its old sealing key when it installs the domain version that replaces that key. If the previous
-    version was such a replacement, nothing proves that the member installed it, so the old key is unconfirmed too.
+    If that key replaced an older one in the preceding version of the domain, the module may still have the older key
+    too. A module destroys the older key when it installs that version, and nothing proves that it did.
     """
     return tuple(_mark_member_left(holder, version) if holder.module == module else holder for holder in holders)
 
 
 def get_join_version(holders: tuple[SealingKeyRecord, ...], module: ModuleId) -> int:
-    """Return the version in which a member most recently joined the domain."""
+    """Return the version of the domain in which a module most recently became a member."""
     since = None
     for holder in reversed(holders):
         if holder.module == module and holder.until in {0, since}:
             since = holder.since
     if since is None:
-        raise StateMismatch("the module is not a member")
+        raise StateMismatch("the specified module is not a member of the domain")
     return since
 
 
 def mark_sealing_keys_destroyed(
     holders: tuple[SealingKeyRecord, ...], module: ModuleId, version: int
 ) -> tuple[SealingKeyRecord, ...]:
-    """Record a module's statement that it destroyed all sealing keys that went out of use up to a version.
+    """Mark a module's old private keys as destroyed, if they were last used before domain version ``version``.
 
-    Raises StateMismatch if none of the module's keys is waiting for such a confirmation.
+    Raises StateMismatch if the module has no such key, or if all of them are already marked.
     """
     settled = tuple(
         _mark_sealing_key_destroyed(holder) if holder.module == module and 0 < holder.until <= version else holder
         for holder in holders
     )
     if settled == holders:
-        raise StateMismatch("that module has no former sealing key whose destruction is still unconfirmed")
+        raise StateMismatch(
+            "there is nothing to record: the module has no old keys, or they are already marked as destroyed"
+        )
     return settled
 
 

@@ -39,7 +39,7 @@ EMPTY_HOST_HISTORY: Final = HostHistory()
 
 
 def build_host_history(genesis: DomainState, changes: Iterable[DomainChange]) -> HostHistory:
-    """Return which modules and services founded the domain, and with which host each later one joined."""
+    """Return the services that the domain started with, and the host of each service that was added with a host."""
     joined_with: dict[bytes, bytes] = {}
     for change in changes:
         if isinstance(change, AddHost):
@@ -51,9 +51,10 @@ def build_host_history(genesis: DomainState, changes: Iterable[DomainChange]) ->
 
 
 def assign_to_hosts(state: DomainState, history: HostHistory) -> dict[str, list[HostPart]]:
-    """Group link services, active modules and other services by host name.
+    """Return the domain's active modules and other services, grouped by host name.
 
-    A link service does not count as a host if no module or other service belongs to it.
+    A host is identified by its link service, which connects it to the other hosts. Hosts that have only a link service
+    are omitted.
     """
     links = list(state.get_operators_with(Permission.LINK).values())
     founding_link = _find_link_of_first_host(links, history)
@@ -81,10 +82,10 @@ def _list_modules_and_services(state: DomainState) -> list[HostPart]:
 
 
 def _find_link_of_first_host(links: Iterable[Operator], history: HostHistory) -> bytes | None:
-    """Return the id of the link service on the host that founded the domain, if there is exactly one candidate.
+    """Return the ID of the service that connects the domain's original host to the other hosts.
 
-    A first host that was set up without a host name started without a link service. Its link service was added later,
-    and not by an ``AddHost`` request, so no request records which host it belongs to.
+    Returns None unless there is exactly one candidate. If the original host was set up without a host name, this
+    service was added later, by a request that does not name a host. It is then found by elimination.
     """
     candidates = history.founding_links or {link.id for link in links if link.id not in history.joined_with}
     return next(iter(candidates)) if len(candidates) == 1 else None

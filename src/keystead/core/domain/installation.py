@@ -48,7 +48,7 @@ def decide_submission(
     ``predecessor`` is that hash, as the token states it. ``installed`` is the token that every member has,
     ``in_flight`` is the accepted token that is being installed, and ``reported`` lists the tokens that modules report
     as installed. A token in ``reported`` can still be accepted, because a coordinator that was restored from a backup
-    may not know it yet. An accepted token must then pass ``succession.verify_next_token``, which modules also call.
+    may not know it yet. An accepted token must then pass ``succession.verify_next_domain_token``, which modules also call.
     """
     if requested in {in_flight, installed}:
         return SubmissionDecision.ALREADY_ACCEPTED
@@ -120,7 +120,7 @@ class TokenSubmission(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class AcceptedToken(msgspec.Struct, frozen=True, kw_only=True):
-    """An accepted token, as stored."""
+    """A domain token that the coordinator has accepted, and the progress of installing it on the modules."""
 
     token: bytes
     submitter: OperatorId
@@ -150,25 +150,28 @@ class TokenRepository(Protocol):
         """
 
     async def save_install_promise(self, token: bytes, member: ModuleId, promise: bytes) -> None:
-        """Store a member's promise to install an accepted domain token; idempotent."""
+        """Store a module's signed commitment to install this version of the domain and no competing one.
+
+        Calling this again has no effect.
+        """
 
     async def save_installation(self, token: bytes, member: ModuleId, now: int) -> None:
         """Store the time at which a member installed an accepted token. An earlier entry is not overwritten."""
 
     async def set_stage(self, token: bytes, stage: InstallationStage) -> None:
-        """Store the stage of an accepted token. INSTALLED is final."""
+        """Store how far the rollout of a domain token to the modules has progressed. The stage INSTALLED is final."""
 
     async def save_abandonment_request(self, token: bytes, approved: bytes) -> None:
-        """Store a request to abandon an accepted token, and change the token's stage.
+        """Store an approved request to cancel the rollout of a domain token, and update the rollout's stage.
 
-        Deletes the confirmations that modules signed for any other request to abandon this token.
+        Deletes the confirmations that modules signed for any other request to cancel this rollout.
         """
 
     async def save_abandon_confirmation(self, token: bytes, member: ModuleId, release: bytes) -> None:
         """Store a module's signed statement that it will not install a domain token; idempotent."""
 
     async def mark_abandoned(self, token: bytes) -> None:
-        """Mark an accepted token as abandoned, so that another one with the same predecessor can be accepted."""
+        """Mark a domain token's rollout as cancelled, so that another token can become the next version."""
 
     async def list_abandoned(self) -> list[AcceptedToken]:
         """Return the abandoned tokens in order of version."""

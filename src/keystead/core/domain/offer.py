@@ -57,11 +57,12 @@ def sign_proposed_sealing_key(
 
 
 def apply_proposed_sealing_key(state: DomainState, predecessor: bytes, dropping: bytes, encoded: bytes) -> Member:
-    """Verify the new sealing key that a member proposed, and return the member with that key.
+    """Verify a module's proposal of a new public key for receiving domain keys, and return its updated entry.
 
-    The member's kind of root secret storage is updated too. Raises FormatError and SignatureError. Raises StateMismatch
-    if the key was proposed for another change or not by a member, or if it would replace the RSA key of the member's
-    HSM.
+    The proposal also states where the module stores its root secret, and the entry is updated with that too.
+
+    Raises StateMismatch if the proposal is for a different change, comes from a module outside the domain, or would
+    replace the RSA key of the module's HSM. Also raises FormatError and SignatureError.
     """
     offer = CODEC.decode(encoded)
     member = state.find_member(ModuleId(offer.member))
@@ -69,14 +70,15 @@ def apply_proposed_sealing_key(state: DomainState, predecessor: bytes, dropping:
     # Stops the replay of an offer for another state or another change.
     if member is None or (offer.domain, offer.predecessor, offer.dropping) != expected:
         raise StateMismatch(
-            "the proposed sealing key is for another state or change of the domain, or is not from a member"
+            "the module's new public key was proposed for a different change request or domain version, "
+            "or the module is not a member of the domain"
         )
     verify(member.identity, Label.OFFER, _build_signed_content(offer), offer.signature)
     renewed = msgspec.structs.replace(member, sealing=offer.sealing, slot=offer.slot)
     # Operators approved the RSA key in the member's HSM. A compromised module could offer an RSA key that is not in an
     # HSM, and use it to extract the domain keys (M37).
     if renewed.hsm_rsa_modulus != member.hsm_rsa_modulus:
-        raise StateMismatch("a new sealing key must keep the RSA key of the member's HSM")
+        raise StateMismatch("a module that proposes a new public key must not change the RSA key of its HSM")
     return renewed
 
 

@@ -33,7 +33,7 @@ class PlacementAttributes(msgspec.Struct, frozen=True, array_like=True):
         """Reject attributes that are unsorted, duplicated or empty."""
         _check_sorted_and_unique(self.attributes)
         if not self.attributes:
-            raise ValueError("the entry for a module or operator must have at least one attribute")
+            raise ValueError("each listed module or operator needs at least one attribute, such as place=frankfurt")
 
 
 class Placement(msgspec.Struct, frozen=True, array_like=True, dict=True):
@@ -64,4 +64,4 @@ class Placement(msgspec.Struct, frozen=True, array_like=True, dict=True):
 
 def _check_sorted_and_unique(listed: Sequence[T]) -> None:
     if any(current >= following for current, following in pairwise(listed)):
-        raise ValueError("attributes, and the ids of modules and operators, must be sorted, without duplicates")
+        raise ValueError("the domain's lists of attributes and of module and operator IDs must be sorted and unique")

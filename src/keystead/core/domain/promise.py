@@ -46,12 +46,13 @@ def sign_install_promise(
 def get_members_that_must_promise_install(
     predecessor: DomainState, successor: VerifiedNextToken
 ) -> frozenset[ModuleId]:
-    """Return the members that must promise to install the next domain token, and no competing one.
+    """Return the modules whose signed promise is required before the next domain token can be installed.
 
-    These are the members that stay active, if they are a majority of the active members. Otherwise they are all active
-    members, except those that the request declares lost. Two majorities always overlap, so two competing tokens need a
-    promise from the same member, which gives only one. That prevents a fork, unless a quorum declared too many members
-    lost.
+    If the members that stay active are a majority of the current active members, only they are required. Otherwise all
+    active members are required, except those that the request declares lost.
+
+    Two majorities always share a module, and a module promises to install only one token per version. Two competing
+    tokens therefore cannot both be installed, unless a quorum declared too many members lost.
     """
     remaining = successor.state.active_member_ids & predecessor.members_by_id.keys()
     if 2 * len(remaining) > len(predecessor.active_member_ids):

@@ -99,15 +99,15 @@ def require_quorum(rule: Rule, signers: AbstractSet[OperatorId]) -> None:
 def check_rules(rules: QuorumRules, governors: AbstractSet[OperatorId]) -> None:
     """Raise UnsatisfiableRule unless the quorum rules can be satisfied, and none is stricter than the default rule.
 
-    ``governors`` are the operators that may sign change requests. The default rule is ``rules.constitutional``.
+    The default rule (``rules.constitutional``) applies to every kind of change that has no rule of its own.
     """
     _check_structure(rules.constitutional, governors)
     kinds = [routine_rule.kind for routine_rule in rules.routine]
     # Stops a weak rule for adding members or changing rules, through which a minority (T7) could take over.
     if kinds != sorted(set(kinds)) or not KEY_ROTATION_REQUEST_KINDS.issuperset(kinds):
         raise UnsatisfiableRule(
-            "a routine quorum rule can only be for adding, retiring or reinstating a domain key, "
-            "and each of these changes can have only one such rule"
+            "only three kinds of change can have their own quorum rule, and at most one each: "
+            "adding, retiring and reinstating a domain key"
         )
     minimal_quorums = _list_minimal_quorums(_simplify_rule(rules.constitutional))
     for routine_rule in rules.routine:
@@ -115,7 +115,7 @@ def check_rules(rules: QuorumRules, governors: AbstractSet[OperatorId]) -> None:
         routine = _simplify_rule(routine_rule.rule)
         if not all(_is_satisfied(routine, signers) for signers in minimal_quorums):
             raise UnsatisfiableRule(
-                "the default (constitutional) quorum rule must not be weaker than the rule for any kind of request"
+                "the quorum rule for a specific kind of change must not be stricter than the default quorum rule"
             )
 
 
@@ -154,7 +154,7 @@ def find_indispensable_operators(rule: Rule) -> frozenset[OperatorId]:
 
 
 def iter_operators(rule: Rule) -> Iterator[bytes]:
-    """Return all operators in the rule, in its order."""
+    """Yield the ID of every operator that a quorum rule lists, including those in nested rules, from left to right."""
     if isinstance(rule, OperatorThreshold):
         yield from rule.operators
         return
@@ -166,7 +166,7 @@ def _check_rule_satisfiable(rule: Rule, governors: AbstractSet[bytes]) -> None:
     if isinstance(rule, OperatorThreshold):
         if list(rule.operators) != sorted(set(rule.operators)) or rule.count > len(rule.operators):
             raise UnsatisfiableRule(
-                "a quorum rule requires more operators than it names, or lists an operator twice, or is unsorted"
+                "a quorum rule must list at least as many operators as it requires, sorted by ID and without duplicates"
             )
         if not governors >= set(rule.operators):
             raise UnsatisfiableRule(
@@ -174,7 +174,9 @@ def _check_rule_satisfiable(rule: Rule, governors: AbstractSet[bytes]) -> None:
             )
         return
     if rule.count > len(rule.rules):
-        raise UnsatisfiableRule("a quorum rule requires approval from more groups than it has")
+        raise UnsatisfiableRule(
+            f"a quorum rule requires approval from {rule.count} groups of operators, but lists only {len(rule.rules)}"
+        )
     for part in rule.rules:
         _check_rule_satisfiable(part, governors)
 

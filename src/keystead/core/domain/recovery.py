@@ -18,7 +18,10 @@ from keystead.core.domain.state import DomainState, Member, MemberRole
 def plan_next_change(
     state: DomainState, recovery_member: Member, new: Sequence[Member]
 ) -> RecoverDomain | ChangePlacement:
-    """Return the next domain change of a recovery, whose goal is a domain of the recovery member and these modules."""
+    """Return the next change to make to the domain during disaster recovery.
+
+    After the last change, the domain consists of ``recovery_member`` and the modules in ``new``.
+    """
     placement, active = state.placement, replace(recovery_member, role=MemberRole.ACTIVE)
     lacking = [module for module in new if placement.find_missing_attributes(module.id, placement.required_of_modules)]
     if not lacking:

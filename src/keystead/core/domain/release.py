@@ -4,8 +4,8 @@ A member that has promised to install a token accepts no other successor, so a t
 would block all further changes. A quorum can therefore abandon the token. That is safe only if no module has installed
 it or ever will, because the domain would otherwise fork.
 
-Each module confirms this for itself by signing an ``AbandonConfirmation`` (a *release* in the specification), and
-``is_abandoned`` decides when there are enough of them. An ``InstallConfirmation`` proves the opposite: a module has
+Each module confirms this for itself by signing an ``ConsentToAbandonDomainToken`` (a *release* in the specification), and
+``is_domain_token_abandoned`` decides when there are enough of them. An ``ConfirmationOfInstalledDomainToken`` proves the opposite: a module has
 installed the token, so the others must install it too.
 """
 
@@ -69,7 +69,10 @@ CODEC: Final[DocumentCodec[AbandonConfirmation]] = DocumentCodec(AbandonConfirma
 def verify_abandonment_request(
     state: DomainState, state_hash: bytes, encoded: bytes, now: int | None
 ) -> AbandonTokenDecision:
-    """Verify a quorum's request to abandon a token, and return it. Raises as ``verify_approved_change`` does."""
+    """Verify a quorum's request to cancel a pending version of the domain, and return the decision in the request.
+
+    Errors from ``verify_approved_change`` propagate.
+    """
     abandonment = verify_approved_change(state, state_hash, encoded, now, AbandonToken)
     return AbandonTokenDecision(
         abandonment.successor, abandonment.lost, sha256(APPROVED_REQUEST_CODEC.decode(encoded).request)
@@ -110,7 +113,7 @@ def verify_abandon_confirmation(
 
 
 def read_abandon_confirmation_signer(encoded: bytes) -> ModuleId:
-    """Return the id of the module that an encoded AbandonConfirmation names as its signer.
+    """Return the id of the module that an encoded ConsentToAbandonDomainToken names as its signer.
 
     The signature is not verified. Raises FormatError.
     """
@@ -125,10 +128,10 @@ def get_modules_that_could_install(predecessor: DomainState, successor: Verified
 def get_members_that_must_confirm_abandon(
     predecessor: DomainState, successor: VerifiedNextToken
 ) -> frozenset[ModuleId]:
-    """Return the modules that must agree to abandon a domain token that all members have promised to install.
+    """Return the modules that must agree to cancel a domain token after all members have promised to install it.
 
-    These are the active members before and after the change. Recovery members are not needed, because they install a
-    token only on a further request of a quorum.
+    These are the active members before and after the change. Offline recovery members are not needed, because they
+    install a token only if a quorum separately tells them to.
     """
     return predecessor.active_member_ids | successor.state.active_member_ids
 
@@ -139,12 +142,13 @@ def is_abandoned(
     abandonment: AbandonTokenDecision,
     had_promised: dict[ModuleId, bool],
 ) -> bool:
-    """Whether enough modules have confirmed the abandonment to prove that the next domain token is never installed.
+    """Return whether enough modules have agreed to cancel the next domain token that it can never be installed.
 
-    ``had_promised`` has an entry for each module that confirmed, saying whether it had earlier promised to install the
-    token. Installation needs the promises of certain members, so one confirmation is enough if it comes from such a
-    member that never promised. Otherwise all of ``get_members_that_must_confirm_abandon`` must confirm, except those
-    declared lost.
+    ``had_promised`` has an entry for each module that agreed. Its value is true if the module had earlier promised to
+    install the token. Either of these conditions is sufficient:
+
+    - A module whose promise the token requires has agreed, and never gave that promise.
+    - Every module in ``get_members_needed_to_abandon_token`` has agreed or was declared lost.
     """
     if any(
         had_promised.get(module) is False for module in get_members_that_must_promise_install(predecessor, successor)
@@ -156,10 +160,11 @@ def is_abandoned(
 
 
 def require_abandoned(state: DomainState, state_hash: bytes, abandonment_proof: AbandonmentProof) -> bytes:
-    """Verify the proof that a domain token was abandoned, and return that token's hash.
+    """Verify the proof that a pending version of the domain was cancelled, and return the hash of its domain token.
 
-    Raises PromiseBroken if the proof is incomplete, and the errors of ``succession.verify_next_token``,
-    ``verify_abandonment_request`` and ``verify_abandon_confirmation``.
+    Raises PromiseBroken if too few modules agreed to the cancellation, because their promises to install the token then
+    still hold. Errors from ``succession.verify_next_domain_token``, ``verify_abandonment_request`` and
+    ``verify_consent_to_abandon_domain_token`` propagate.
     """
     successor = verify_next_token(state, state_hash, abandonment_proof.token, None)
     abandonment = verify_abandonment_request(state, state_hash, abandonment_proof.approved, None)
@@ -173,7 +178,7 @@ def require_abandoned(state: DomainState, state_hash: bytes, abandonment_proof: 
         abandonment,
         _verify_abandon_confirmations(state, state_hash, successor, abandonment, abandonment_proof.releases),
     ):
-        raise PromiseBroken("too few modules have confirmed that they will not install the abandoned domain token")
+        raise PromiseBroken("too few modules have agreed to cancel the pending change to the domain")
     return successor.hash
 
 
@@ -190,8 +195,8 @@ def _verify_abandon_confirmations(
         releaser = installers.get(read_abandon_confirmation_signer(encoded))
         if releaser is None:
             raise StateMismatch(
-                "the abandonment of the domain token was confirmed by a module that is not a member "
-                "before or after that token"
+                "a module that agreed to cancel the pending change is neither a member of the domain "
+                "nor added by that change"
             )
         had_promised[releaser.id] = verify_abandon_confirmation(state, state_hash, abandonment, releaser, encoded)
     return had_promised
@@ -226,7 +231,10 @@ INSTALL_CONFIRMATION_CODEC: Final[DocumentCodec[InstallConfirmation]] = Document
 
 
 def sign_install_confirmation(domain: bytes, token: bytes, member: ModuleId, key: IdentityKey) -> InstallConfirmation:
-    """Sign a member's confirmation that it has installed the domain token with the hash ``token``."""
+    """Sign a module's confirmation that it has installed a version of the domain.
+
+    ``token`` is the hash of the domain token that describes this version.
+    """
     return InstallConfirmation(
         domain, token, member, key.sign(Label.FOLLOWED, join_length_prefixed(domain, token, member))
     )
@@ -249,10 +257,15 @@ def verify_install_confirmation(state: DomainState, token: bytes, encoded: bytes
 def require_install_confirmation(
     predecessor: DomainState, successor: VerifiedNextToken, lost: AbstractSet[bytes], encoded: bytes
 ) -> None:
-    """Verify a module's signed statement that it has installed this domain token.
+    """Verify a module's signed confirmation that it has installed the domain token ``successor``.
 
-    Raises FormatError, SignatureError, and Abandoned if the statement is for another token, or from a module that was
-    declared lost or could not install the token.
+    Raises Abandoned, so that the token stays cancelled, in these cases:
+
+    - The confirmation is for a different token.
+    - The module was declared lost.
+    - The module is a member neither before nor after the change.
+
+    Also raises FormatError and SignatureError.
     """
     statement = INSTALL_CONFIRMATION_CODEC.decode(encoded)
     member = get_modules_that_could_install(predecessor, successor).get(ModuleId(statement.member))

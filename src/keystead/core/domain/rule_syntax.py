@@ -58,7 +58,7 @@ def find_operator(name: str, operators: Iterable[Operator]) -> Operator:
     if not found and len(name) >= _MIN_ID_PREFIX_DIGITS:
         found = [operator for operator in listed if operator.id.hex().startswith(name)]
     if len(found) != 1:
-        raise FormatError(f"{name!r} names {'several operators' if found else 'no operator'} of the domain")
+        raise FormatError(f"{name!r} matches {'several operators' if found else 'none of the operators'} in the domain")
     return found[0]
 
 
@@ -83,7 +83,7 @@ class _RuleParser:
         self._depth = 0
 
     def parse_rule(self) -> Rule:
-        """Parse groups joined by "and"."""
+        """Parse a quorum rule: one or more terms such as ``2 of (ada, ben, cy)``, joined by "and"."""
         self._depth += 1
         if self._depth > _MAX_NESTING_DEPTH:
             raise FormatError("the rule is nested too deeply")
@@ -136,7 +136,7 @@ class _RuleParser:
         word = self._next_token()
         if word not in _VALID_THRESHOLD_STRINGS:
             raise FormatError(
-                f"{word!r} is not a number from 1 to 64: a group starts with the number of required signatures"
+                f"{word!r} is not a number from 1 to 64: specify how many must sign, as in '2 of (ada, ben, cy)'"
             )
         return int(word)
 

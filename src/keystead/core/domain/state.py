@@ -110,12 +110,12 @@ class Member(msgspec.Struct, frozen=True, array_like=True, dict=True):
 
     @property
     def hpke_public_key(self) -> bytes:
-        """The HPKE public key."""
+        """The HPKE public key with which this module receives domain keys."""
         return self.sealing[: hpke.PUBLIC_KEY_BYTES]
 
     @property
     def hsm_rsa_modulus(self) -> bytes:
-        """The modulus of the RSA key of the HSM that holds the member's domain keys; empty without one."""
+        """The RSA modulus of the module's HSM, or empty if the module does not keep its domain keys in an HSM."""
         return self.sealing[hpke.PUBLIC_KEY_BYTES :]
 
     @cached_property
@@ -236,7 +236,7 @@ class DomainState(msgspec.Struct, frozen=True, array_like=True, dict=True):
     holders: tuple[SealingKeyRecord, ...] = ()
     """Every sealing key to which the domain keys in a token were ever encrypted, oldest first."""
     placement: Placement = Placement()
-    """The encoding omits this field while it is empty (``trim_state_fields``)."""
+    """The encoding omits this field while it is empty (``omit_attributes_if_empty``)."""
 
     @property
     def domain_id(self) -> DomainId:
@@ -283,8 +283,8 @@ class DomainState(msgspec.Struct, frozen=True, array_like=True, dict=True):
             raise UnknownOperator(f"{who} is not an operator of this domain")
         if {Permission.GOVERN, Permission.CARRY}.isdisjoint(found.permissions):
             raise NotPermitted(
-                f"{who} has neither the 'govern' permission to sign domain changes "
-                "nor the 'carry' permission to deliver them"
+                f"{who} is not allowed to sign domain changes (permission 'govern') "
+                "or to deliver them to security modules (permission 'carry')"
             )
         return found
 
@@ -328,7 +328,7 @@ def check_sealing_key(sealing: bytes, slot: RootSecretStorageKind) -> None:
     """Raise ValueError unless the sealing key has a valid size for this kind of root secret storage."""
     sizes = (0, DEVICE_KEY_BYTES) if slot is RootSecretStorageKind.PKCS11 else (0,)
     if len(sealing) - hpke.PUBLIC_KEY_BYTES not in sizes:
-        raise ValueError("the sealing key has the wrong size for the module's kind of root secret storage")
+        raise ValueError(f"the module's public encryption key has the wrong size: {len(sealing)} bytes")
 
 
 def derive_operator_id(public: OperatorPublicKey) -> OperatorId:

@@ -1,6 +1,6 @@
 """Decides whether a domain token may follow another. Modules, services and commands all use these functions.
 
-``verify_next_token`` accepts a token only if all of the following hold (M12):
+``verify_next_domain_token`` accepts a token only if all of the following hold (M12):
 
 1. It is the next version of the same domain, and names the hash of its predecessor.
 2. A member of the predecessor has signed it.
@@ -32,7 +32,7 @@ C = TypeVar("C", change_request.AbandonToken, change_request.DiscardDamagedKeys)
 
 
 class VerifiedNextToken(msgspec.Struct, frozen=True, kw_only=True):
-    """A token that was verified against its predecessor. Only ``verify_next_token`` creates it."""
+    """A token that was verified against its predecessor. Only ``verify_next_domain_token`` creates it."""
 
     state: DomainState
     body: TokenBody
@@ -44,10 +44,11 @@ class VerifiedNextToken(msgspec.Struct, frozen=True, kw_only=True):
 def apply_request(
     predecessor: DomainState, request: change_request.ChangeRequest, commitments: Mapping[bytes, bytes]
 ) -> DomainState:
-    """Return the state that results from the request.
+    """Return the state of the domain after a change request is applied.
 
-    ``commitments`` contains the commitment to a new domain key, by key id. Raises StateMismatch if the change does not
-    apply or changes nothing, UnsatisfiableRule if the operators could not satisfy the rules afterwards.
+    If the request adds a domain key, ``commitments`` maps that key's ID to its commitment, a public value derived from
+    the key. Raises StateMismatch if the change does not apply or changes nothing. Raises UnsatisfiableRule if the
+    operators could not satisfy the quorum rules afterwards.
     """
     proposed = apply_change(predecessor, request, commitments)
     # Stops a change from leaving the domain with rules that no set of operators can satisfy.
@@ -60,16 +61,18 @@ def verify_request(
 ) -> change_request.ChangeRequest:
     """Verify that a change request applies to this domain state and is signed by a quorum; return the request.
 
-    ``now`` is in milliseconds since the epoch. None skips the expiry check, which suits a token that the members
-    already promised to install before its request expired. Raises FormatError, WrongDomain, WrongPredecessor,
-    RequestExpired, RemovedOperator, UnknownOperator, NotPermitted, SignatureError, QuorumNotMet.
+    ``now`` is in milliseconds since the epoch. Pass ``now=None`` to skip the expiry check, for example if the modules
+    committed to the change before the request expired.
+
+    Raises FormatError, WrongDomain, WrongPredecessor, RequestExpired, RemovedOperator, UnknownOperator, NotPermitted,
+    SignatureError, QuorumNotMet.
     """
     request = change_request.CODEC.decode(approved.request)
     # Stops the replay of a request from another domain with the same operators, or from another state of this one.
     if request.domain != predecessor.domain:
         raise errors.WrongDomain("the request is for another domain")
     if request.predecessor != predecessor_hash:
-        raise errors.WrongPredecessor("the request is for another state of the domain")
+        raise errors.WrongPredecessor("the request was not written for the current version of the domain")
     # Stops the coordinator (T5) from holding back an approved request and using it much later.
     if now is not None and now > request.expires:
         raise errors.RequestExpired("the request has expired")
@@ -82,9 +85,10 @@ def verify_request(
 def verify_approved_change(
     predecessor: DomainState, predecessor_hash: bytes, encoded: bytes, now: int | None, kind: type[C]
 ) -> C:
-    """Verify an approved request of a kind that needs no new domain token, and return its change.
+    """Verify a quorum-approved request, and return the change in it, which must be of the type ``kind``.
 
-    Raises StateMismatch if the change is not of the type ``kind``, and the errors of ``verify_request``.
+    Use this for requests that do not create a new version of the domain, such as discarding damaged keys. Raises
+    StateMismatch for a change of another type. Errors from ``verify_request`` propagate.
     """
     request = verify_request(predecessor, predecessor_hash, change_request.APPROVED_REQUEST_CODEC.decode(encoded), now)
     if not isinstance(request.change, kind):
@@ -116,7 +120,9 @@ def _require_authorized_signer(state: DomainState, signer: OperatorId) -> Operat
         raise errors.UnknownOperator("a signer of the request is not an operator of this domain")
     # Services are operators too. Stops a compromised one from signing changes without this permission.
     if Permission.GOVERN not in operator.permissions:
-        raise errors.NotPermitted("a signer of the request lacks the 'govern' permission to sign change requests")
+        raise errors.NotPermitted(
+            "an operator who signed the request is not allowed to approve domain changes (permission 'govern')"
+        )
     return operator
 
 
@@ -174,10 +180,8 @@ def _check_state(predecessor: DomainState, request: change_request.ChangeRequest
     if apply_request(predecessor, request, commitments) != body.state:
         raise errors.StateMismatch("the state in the domain token is not the result of the approved request")
     if [key.id for key in body.sealed_keys] != [entry.id for entry in body.state.domain_keys]:
-        raise errors.StateMismatch("the encrypted domain keys in the token are not the ones that its state lists")
+        raise errors.StateMismatch("the encrypted keys in the domain token do not match the domain's list of keys")
     sealed_to = domain_token.list_recipients(body.state, request.change)
     # Rejects a token that omits the wrapped key for a member, or has one for a module that must not get the keys yet.
     if [package.member for package in body.packages] != [member.id for member in sealed_to]:
-        raise errors.StateMismatch(
-            "the domain token is not encrypted to exactly the members that must be able to decrypt it"
-        )
+        raise errors.StateMismatch("the domain token is encrypted for the wrong set of modules")

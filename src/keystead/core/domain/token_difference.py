@@ -60,9 +60,10 @@ def encode_token_delta(successor: VerifiedNextToken) -> bytes:
 
 
 def rebuild_token(state: DomainState, state_hash: bytes, sent: bytes) -> bytes:
-    """Return the complete domain token, expanding ``sent`` if it is a delta. The result is not verified yet.
+    """Return the complete, still unverified domain token, given either the token itself or a delta from ``state``.
 
-    Raises FormatError, WrongPredecessor if the delta is not based on ``state``, and the errors of ``apply_request``.
+    Raises WrongPredecessor if the delta is based on a different state, and FormatError if it is malformed. Errors from
+    ``apply_request`` propagate.
     """
     if not sent.startswith(_ENCODED_PREFIX):
         return sent

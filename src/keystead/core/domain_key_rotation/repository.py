@@ -76,8 +76,8 @@ class RewrapWriter(Protocol):
         """Store a batch of rewrapped records in one transaction, skipping keys whose metadata changed meanwhile.
 
         Raises:
-            ConflictError: a key token changed although the metadata did not. Nothing is stored.
-            FencedError: the new domain key does not accept records.
+            ConflictError: a key's encrypted material changed although its metadata did not. Nothing is stored.
+            FencedError: the repository does not allow writes under the new domain key.
             RepositoryUnavailable: the database cannot be reached.
         """
 

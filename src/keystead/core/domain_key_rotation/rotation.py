@@ -124,7 +124,7 @@ class Rotation(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def is_unfinished(self) -> bool:
-        """Whether the rotation is unfinished."""
+        """Whether the rotation has work left, which is the case in every stage except those in FINAL_STAGES."""
         return self.stage not in FINAL_STAGES
 
     def apply_event(self, event: RotationEvent) -> "Rotation":
@@ -144,7 +144,7 @@ class RotationLimits(msgspec.Struct, frozen=True):
     """Maximum number of operations under the newest domain key, by all members."""
 
     def get_reason_to_rotate(self, age: int, operations: int) -> RotationCause | None:
-        """Return which limit, age or number of operations, makes a rotation due; None if neither is reached."""
+        """Return why the domain key is due for rotation: its age or its number of operations. None if it is not due."""
         if 0 < self.age <= age:
             return RotationCause.AGE
         if 0 < self.operations <= operations:
@@ -184,12 +184,13 @@ def list_reasons_to_keep_old_keys(
     now: int,
     replicas_behind: Sequence[str] = (),
 ) -> tuple[str, ...]:
-    """Return the reasons why the old domain keys cannot be dropped yet. The sentences appear in JSON output.
+    """Return the reasons why the old domain keys cannot be destroyed yet. The reasons appear in JSON output.
 
-    ``backups`` holds the domain keys that each backup depends on, for backups started after the last rewrap. At least
-    one of these backups must need none of the old domain keys, or the drop would leave no restorable backup. A lagging
-    database replica blocks the drop too: it may still have records under the old domain keys, and could become the
-    primary.
+    ``backups`` lists the domain keys that each backup needs, for the backups started after the last rewrap. There must
+    be a backup that can be restored without the old domain keys.
+
+    A lagging database replica is also a reason to wait. It may still have records under the old domain keys, and could
+    become the primary.
     """
     due = rotation.retired + state.parameters.retirement_ms
     conditions = {

@@ -11,9 +11,10 @@ _SHORT_ID_HEX_DIGITS = 16
 
 
 def report_unreadable_keys(used_domain_keys: Collection[bytes], state: DomainState) -> Iterator[tuple[str, str]]:
-    """Yield a problem and its remedy for each of these domain keys that is retired or dropped.
+    """Yield a problem and its remedy for each domain key that stored keys need but that modules cannot use.
 
-    ``used_domain_keys`` are the domain keys under which key records are sealed.
+    ``used_domain_keys`` are the domain keys that encrypt the stored keys. A domain key is unusable if it is retired
+    (disabled, which can be undone) or dropped (destroyed).
     """
     known = {entry.id for entry in state.domain_keys}
     for domain_key in sorted(used_domain_keys):

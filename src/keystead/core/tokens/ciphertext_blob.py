@@ -77,7 +77,7 @@ class CiphertextBlob(msgspec.Struct, frozen=True, gc=False):
     def decode(cls, encoded: bytes) -> "CiphertextBlob":
         """Parse a blob; raises FormatError."""
         if is_too_short(encoded):
-            raise FormatError("too short to be a ciphertext")
+            raise FormatError("the ciphertext blob is too short")
         if encoded[0] not in {SINGLE_CIPHERTEXT_BLOB_FORMAT, BATCH_BLOB_FORMAT}:
             raise FormatError("unknown ciphertext format")
         version = int.from_bytes(encoded[_KEY_ID_END_OFFSET:_NONCE_START_OFFSET], "big")
@@ -187,7 +187,7 @@ class KeyStoreEncryptionLayer(msgspec.Struct, frozen=True, kw_only=True, gc=Fals
             or len(self.tag) != KEY_STORE_AUTH_TAG_BYTES
             or len(self.metadata) > MAX_KEY_STORE_METADATA_BYTES
         ):
-            raise FormatError("a field of the ciphertext's key store encryption layer has the wrong size")
+            raise FormatError("the IV, authentication tag or metadata from the custom key store has the wrong size")
         vector, metadata = (bytes((len(part),)) + part for part in (self.vector, self.metadata))
         return vector + metadata + self.tag + self.ciphertext
 

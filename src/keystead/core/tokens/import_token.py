@@ -50,7 +50,10 @@ def encode_content(claims: ImportClaims, private_key: Buffer) -> bytearray:
 
 
 def parse_content(packed: memoryview) -> tuple[ImportClaims, memoryview]:
-    """Return the claims, and a view of the private key within ``packed``; raises FormatError."""
+    """Split a decrypted import token into its import parameters and its private key; raises FormatError.
+
+    The private key is returned as a view into ``packed``, so that it is not copied.
+    """
     start = _CLAIMS_LENGTH_BYTES + int.from_bytes(packed[:_CLAIMS_LENGTH_BYTES], "big")
     if len(packed) <= start:
         raise FormatError("the decrypted import token is too short")

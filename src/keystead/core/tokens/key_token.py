@@ -62,7 +62,7 @@ def get_material_sizes(spec: str) -> range:
 
 
 def compute_material_id(key_id: KeyId, material: Buffer | RemoteKey, public_key: bytes) -> bytes:
-    """Return the digest of the public key if there is one, else an id derived from the material."""
+    """Return the ID of key material: the SHA-256 of the public key, or for a symmetric key a derived value."""
     if public_key:
         return sha256(public_key)
     derived = bytearray(_MATERIAL_ID_BYTES)

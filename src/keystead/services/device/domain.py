@@ -24,10 +24,10 @@ class DomainTracker:
         """The state and the hash of its domain token."""
 
     def accept_token(self, token: bytes, promises: Sequence[bytes]) -> None:
-        """Verify an installed domain token, and adopt its state if it is newer.
+        """Verify the domain token that the module now uses, and update the list of members if the token is newer.
 
-        Raises a Refusal if the token or the members' promises to install it are invalid, and OperatorError if the
-        domain documents are missing.
+        ``promises`` are the members' signed commitments to that token. Raises a Refusal if the token or the promises
+        are invalid. Raises OperatorError if the files with the domain's earlier versions are missing.
         """
         state, known_hash = self._refresh()
         if domain_token.hash_token(token) == known_hash:
@@ -37,7 +37,10 @@ class DomainTracker:
         self._newest = successor.state, successor.hash
 
     def get_device_key(self, module: ModuleId) -> bytes:
-        """Return the modulus of the RSA key in a member's device; raises NotExportable if it has none."""
+        """Return the RSA modulus of the HSM of a module in the domain.
+
+        Raises NotExportable if the module is not a member or has no HSM, because no key may then be wrapped for it.
+        """
         member = self._refresh()[0].find_member(module)
         if member is None or not member.hsm_rsa_modulus:
             raise NotExportable("domain keys leave a device only for devices of the domain's members")

@@ -79,7 +79,7 @@ class DeviceConnection(ChannelHandler):
         return self._register_key(self._token.get_root_secret(request.generation), is_shared=False)
 
     def compute_mac(self, request: device.ComputeMacRequest) -> device.MacResponse:
-        """Compute an HMAC with an open key."""
+        """Compute an HMAC with a key that the module has loaded on this connection."""
         return device.MacResponse(self._token.compute_mac(self._get_open_key(request.key).key, request.message))
 
     def close_key(self, request: device.CloseKeyRequest) -> device.SuccessResponse:
@@ -110,7 +110,7 @@ class DeviceConnection(ChannelHandler):
         return device.GenerateKeyResponse(self._register_key(key, is_shared=True).key, wrapped)
 
     def wrap_key(self, request: device.WrapKeyRequest) -> device.WrapKeyResponse:
-        """Wrap a key for the device of a member."""
+        """Wrap a key for the HSM of another security module in the domain."""
         modulus = self._require_domain().get_device_key(ModuleId(request.member))
         open_key = self._get_open_key(request.key)
         if not open_key.is_shared:
@@ -118,7 +118,7 @@ class DeviceConnection(ChannelHandler):
         return device.WrapKeyResponse(self._token.wrap(open_key.key, modulus))
 
     def accept_domain_token(self, request: device.PresentDomainTokenRequest) -> device.SuccessResponse:
-        """Verify and adopt the domain token that the module has installed."""
+        """Update the list of modules that keys may be wrapped for, after verifying the new domain token."""
         self._require_domain().accept_token(request.token, request.promises)
         return device.SuccessResponse()
 

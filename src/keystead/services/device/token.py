@@ -66,10 +66,10 @@ class KeyObject(Protocol):
     """A handle to a secret that stays in the device."""
 
     def sign(self, data: bytes, *, mechanism: Mechanism) -> bytes:
-        """Return the message authentication code."""
+        """Return the MAC of ``data`` under this key."""
 
     def destroy(self) -> None:
-        """Destroy the secret."""
+        """Destroy this key in the device."""
 
 
 class Pkcs11Token:
@@ -91,7 +91,10 @@ class Pkcs11Token:
         self._ensure_session()
 
     def list_root_secrets(self) -> tuple[int, ...]:
-        """Return the generation numbers of the root secrets in the token, which encrypt the module's state file."""
+        """Return the generation numbers of the module's root secrets in this PKCS #11 token.
+
+        A root secret is the key that encrypts the module's state file.
+        """
 
         def find(session: Session) -> tuple[int, ...]:
             labels = [key[Attribute.LABEL] for key in session.get_objects({Attribute.CLASS: ObjectClass.SECRET_KEY})]
@@ -151,7 +154,10 @@ class Pkcs11Token:
         return self._run(find)
 
     def unwrap(self, wrapped: bytes, name: str) -> KeyObject:
-        """Unwrap a key that was wrapped for this device, where it stays until ``discard``; raises SealError."""
+        """Unwrap a key that was wrapped for this device; raises SealError.
+
+        The key stays in the device until ``destroy_unwrapped_key`` is called.
+        """
 
         def unwrap(session: Session) -> KeyObject:
             private: Any = session.get_key(object_class=ObjectClass.PRIVATE_KEY, label=self._key_pair_label)
@@ -323,7 +329,10 @@ def _create_with_accepted_template(make: Callable[[Template], Any]) -> KeyObject
 
 
 def _require_key_restricted_to_mac(key: Any) -> KeyObject:  # noqa: ANN401 - its class depends on its attributes
-    """Return the secret, or destroy it and raise AttributeValueInvalid if the device allows any other use of it."""
+    """Return ``key`` if the device allows it to be used only for MACs.
+
+    Otherwise, destroy the key and raise AttributeValueInvalid.
+    """
     if any(key.get_attributes(_FORBIDDEN_KEY_USAGE_ATTRIBUTES).values()):
         key.destroy()
         raise exceptions.AttributeValueInvalid

@@ -46,10 +46,11 @@ class AuditExportConnection(ArchiverConnection):
     def _sign_last_event_position(self, account: str) -> bytes:
         """Sign the position of the account's last event in the audit trail.
 
-        This lets front ends detect when an event reader (T18) omits events (M43).
+        With this signature, front ends can detect that a compromised event reader has omitted events (mitigation M43 in
+        the threat model).
         """
         module = self._module
-        # Find the end first: doing so can update ``per_account_chains_start_time``.
+        # Find the end first: doing so can update ``separated_by_account_since``.
         end = module.trail.get_account_chain_head(account)
         statement = SignedAuditChainHead(
             module.identity.id, module.clock.now(), account, end, module.trail.per_account_chains_start_time

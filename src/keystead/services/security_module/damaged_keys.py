@@ -38,7 +38,10 @@ class _DamageReport(msgspec.Struct, frozen=True):
 
 
 def find_damaged_parts(module: SecurityModule, request: FindDamage) -> FindDamageResponse:
-    """Report which parts of a record fail to decrypt; raises RetiredKey if a retired domain key is the only cause."""
+    """Report which parts of a key's record cannot be decrypted.
+
+    Raises RetiredKey if decryption fails only because the record's domain key is retired.
+    """
     examined = _examine_record(module, request.record)
     return (
         FindDamageResponse(None)
@@ -50,15 +53,16 @@ def find_damaged_parts(module: SecurityModule, request: FindDamage) -> FindDamag
 def discard_damaged_parts(module: SecurityModule, request: DiscardDamage, now: int) -> DiscardDamageResponse:
     """Return the change that removes the damaged parts of a key's record.
 
-    Raises StateMismatch if the quorum named another key or not all damaged parts, and RecordError if the record is
-    outdated or belongs to another key. Errors of ``verify_approved_change`` and ``find_damaged_parts`` pass through.
+    Raises StateMismatch unless the quorum's request lists this key and all of its damaged parts. Raises RecordError if
+    the record is outdated or belongs to another key. Errors from ``verify_approved_change`` and ``find_damaged_parts``
+    propagate.
     """
     current = module.membership.installed_domain
     # Stops the coordinator (T5) or a minority of operators (T7) from destroying key material on their own.
     change = verify_approved_change(current.state, current.hash, request.approved, now, DiscardDamagedKeys)
     named = next((damaged for damaged in change.keys if damaged.key == request.key), None)
     if named is None:
-        raise StateMismatch("the approved request does not list this key")
+        raise StateMismatch("the approved request to discard damaged keys does not list this key")
     examined = _examine_record(module, request.record)
     if examined is None:
         if not named.is_lost:
@@ -69,7 +73,9 @@ def discard_damaged_parts(module: SecurityModule, request: DiscardDamage, now: i
     key, damaged = examined.key, examined.damaged
     # Stops the caller from applying the approval for one key to the record of another.
     if key.metadata.arn != named.key:
-        raise RecordError("the record belongs to another key")
+        raise RecordError(
+            "the supplied key record does not belong to the key that the operators approved for discarding"
+        )
     # Stops the caller from getting an old record resealed as the newest state of the key (L3).
     module.executor.require_newest_key_record(key.metadata, now)
     # Stops the caller from corrupting more versions after the quorum has signed, to get them discarded too.

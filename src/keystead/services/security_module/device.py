@@ -143,7 +143,7 @@ class HsmKeyHandle:
         return self.open_handle[1]
 
     def wipe(self) -> None:
-        """Close the key. The next use reopens it."""
+        """Release the handle to this key in the HSM. The key is loaded again the next time it is used."""
         opened, self.open_handle = self.open_handle, None
         if opened is not None and opened[0] == self._device.disconnect_count:
             with suppress(DeviceUnavailable):  # a lost connection closes every key anyway

@@ -41,8 +41,8 @@ def prepare_replication_step(
 ) -> messages.WriteReplicationResponse:
     """Return the next step in replicating a multi-Region key.
 
-    This is a change to store in this region first, if one is needed, and otherwise the messages for the other regions.
-    Errors of ``ModuleReplicationMessenger.write_message`` pass through.
+    If the key's record in this region must be updated first, the response contains that update. Otherwise it contains
+    the messages for the other regions. Errors from ``ModuleReplicationMessenger.write_message`` propagate.
     """
     key = module.vault.open_record(request.record)
     module.executor.require_newest_key_record(key.metadata, now)
@@ -76,9 +76,7 @@ def apply_replication(module: SecurityModule, request: messages.ApplyReplication
         # A message that belongs to a customer's request may be applied only with that authenticated request, and under
         # this region's policies. Stops the coordinator from applying it on its own (M23).
         if contents.request:
-            raise RecordError(
-                "the replication message is part of a customer's request and cannot be applied on its own"
-            )
+            raise RecordError("this replication message can be applied only by the customer request that created it")
         change = replication.apply_replication_message(module.vault, key, contents, replication_message.material, now)
     if change is not None:
         key = module.vault.open_record(apply_key_change(request.record, change.keys[0]))
@@ -102,11 +100,11 @@ def _has_pending_replication(module: SecurityModule, head: bytes) -> bool:
 
 
 def sign_shredding_receipt(module: SecurityModule, request: messages.SignReceipt) -> messages.ShreddingReceiptResponse:
-    """Return a receipt that states how far a key's shredding has got, and this member's signature over it.
+    """Return a receipt for the progress of a key's permanent destruction (shredding), and this module's signature.
 
     Raises UnknownOperator, NotPermitted or SignatureError if the caller may not request receipts. Raises RecordError if
-    the record does not decrypt or is outdated. Raises NotShredded if the key is not marked for shredding, or if a
-    secret that decrypts an old copy of the module's file may still exist.
+    the record cannot be decrypted or is outdated. Raises NotShredded if the key is not marked for shredding, or if an
+    old copy of this module's state file might still be decryptable.
     """
     current, identity = module.membership.installed_domain, module.identity
     # Control messages are not authenticated, so this stops anyone who can merely connect from getting receipts.
@@ -151,7 +149,10 @@ def _get_key_status(
 
 
 def rotate_due_keys(module: SecurityModule, heads: tuple[bytes, ...], now: int) -> tuple[KeyTransaction | None, ...]:
-    """Return a change with a new version for each key; None for a key that is not due or does not decrypt."""
+    """Rotate the keys that are due for rotation, and return one database transaction per key.
+
+    The entry is None for a key that is not due, or whose record cannot be decrypted.
+    """
     return tuple(_rotate_if_due(module, head, now) for head in heads)
 
 
@@ -188,10 +189,11 @@ def attest_deletion_or_expiry_due(module: SecurityModule, head: bytes, now: int)
 
 
 def apply_scheduled_deletion(module: SecurityModule, request: messages.EndDue, now: int) -> KeyTransaction:
-    """Return the change that deletes or shreds a due key, or removes its expired material.
+    """Return the transaction that deletes or shreds a key on its scheduled date, or removes its expired material.
 
-    Raises EndNotDue; NotAgreed if the statement of another member is missing; RecordError if the record does not
-    decrypt, or is outdated or incomplete; and FormatError, SignatureError or NoDomain.
+    Raises EndNotDue if that date has not been reached. Raises NotAgreed unless a second module has confirmed that it
+    has. Raises RecordError if the record is outdated, is incomplete or cannot be decrypted. Also raises FormatError,
+    SignatureError and NoDomain.
     """
     key = module.vault.open_record(KeyRecord(request.head, {}, request.attachments))
     state = module.membership.installed_domain.state

@@ -156,7 +156,10 @@ class SecurityModule:
         return LOOKUP_AUTHORIZATION_CODEC.encode(EventLookupAuthorization(module, expires, wanted), sign)
 
     def report_device_failure(self, reason: str) -> None:
-        """Take the module out of service until its device responds again, if the device holds the domain keys."""
+        """Take the module out of service until its HSM responds again.
+
+        Does nothing if the module does not keep its domain keys in an HSM.
+        """
         if self.identity.device is not None:
             self.device_problem = reason
             self.event_log.log_throttled("device failed", reason=reason)
@@ -186,7 +189,7 @@ class SecurityModule:
         self._state_store.require_old_root_secrets_erased()
 
     def resume(self) -> None:
-        """Install the domain that was installed before a restart; raises OperatorError."""
+        """Reload the domain's state and keys from the module's state file after a restart; raises OperatorError."""
         self.membership.install_stored_token()
 
     def sign_audit_trail(self) -> None:

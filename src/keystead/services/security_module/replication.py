@@ -32,14 +32,14 @@ class PartnerDomainSource(Protocol):
     """The domains of other regions that the module's configuration lists as trusted."""
 
     def get_domain_state(self, region: Region) -> DomainState | None:
-        """Return the newest state of the region's domain that this module has seen; None if there is none."""
+        """Return the newest known state of the trusted domain in ``region``; None if there is none."""
 
     def is_region_untrusted(self, region: Region) -> bool:
         """Whether the configuration is loaded and lists no trusted domain for the region."""
 
 
 class EmptyPartnerDomainSource:
-    """The ``PartnerDomainSource`` of a module that has no other regions."""
+    """The ``TrustedRegions`` of a module that has no other regions."""
 
     def get_domain_state(self, region: Region) -> DomainState | None:  # noqa: ARG002, required by the protocol
         """Return None, because no partner domains are configured."""
@@ -113,7 +113,10 @@ class ModuleReplicationMessenger:
             return replication_messages.sign_message(contents, material, members, identity.signing)
 
     def read_contents(self, message: bytes, region: Region) -> MessageContents:
-        """Verify a message for this region, and return its contents. Raises as ``ReplicationMessenger`` documents."""
+        """Verify a replication message for this region, and return its contents.
+
+        See ``ReplicationMessenger.read_contents`` for the exceptions.
+        """
         return self._verify_message(message, region)[1]
 
     def read_message(self, message: bytes, region: Region) -> VerifiedMessage:
@@ -151,7 +154,7 @@ class ModuleReplicationMessenger:
         partner = self._partners.get_domain_state(region)
         # Stops a front end or the coordinator from having key material sealed to a domain of their own.
         if partner is None:
-            raise NotPinned("the module has no trusted domain configured for that region")
+            raise NotPinned(f"the security module's configuration does not list a trusted domain for region {region}")
         return partner
 
     def _require_same_placement_attributes(self, partner: DomainState, region: Region) -> None:
@@ -165,7 +168,8 @@ class ModuleReplicationMessenger:
         if lacking:
             raise ServiceError(
                 "UnsupportedOperationException",
-                f"Region {region} does not require {', '.join(lacking)} of its security modules, but this region does.",
+                f"This region requires security modules to have the attributes {', '.join(lacking)}, "
+                f"but region {region} does not.",
             )
 
     def _get_own_address(self, region: Region) -> RegionAddress:

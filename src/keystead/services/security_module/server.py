@@ -88,7 +88,7 @@ class ModuleHandler(ChannelHandler):
             raise FormatError("the frame contains an unknown kind of content")
         # Stops a front end (T3) from rewrapping an old record, which would let a shredded key survive a rotation (L8).
         if operator not in module.carry_operators:
-            raise MayNotRewrap("the operator lacks the 'carry' permission")
+            raise MayNotRewrap("the sender is not allowed to rewrap key records (permission 'carry')")
         return (
             module.rewrapping.rewrap_frame(content, module.executor.request_count)
             if kind == REWRAP_FRAME_TYPE

@@ -74,7 +74,10 @@ class DomainKeys:
         return newest, Envelope(sealed_class, newest, nonce, sealed).encode()
 
     def seal_and_wipe(self, sealed_class: SealedContentType, content: bytearray, binding: bytes) -> bytes:
-        """Return the content sealed under the newest domain key, and wipe it; raises NoDomain."""
+        """Encrypt ``content`` under the newest domain key, wipe ``content``, and return the ciphertext.
+
+        Raises NoDomain if the module has no domain key.
+        """
         try:
             return self.seal(sealed_class, content, binding)[1]
         finally:

@@ -4,15 +4,15 @@ A module follows a single chain of tokens, starting at the genesis that its conf
 the tokens but is not trusted. A change of the domain takes these steps:
 
 1. ``build_next_token``: one member turns a change request that a quorum has signed into the next token.
-2. ``promise_to_install``: each required member verifies the token, and durably promises to install no other token of
+2. ``promise_to_install_domain_token``: each required member verifies the token, and durably promises to install no other token of
    that version.
 3. ``install_token``: each module installs the token once it sees all required promises. Two tokens of the same version
    cannot both collect these, so the chain cannot fork.
-4. ``export_token_key`` and ``import_token_key``: a new member gets the domain keys only now, from a member that has
+4. ``share_domain_keys_with_new_member`` and ``receive_domain_keys_from_member``: a new member gets the domain keys only now, from a member that has
    them. A token that is never installed therefore gives it nothing.
 
 If a promised token cannot be installed, a quorum can abandon it. The members then confirm that they will not install it
-(``confirm_token_abandonment``).
+(``consent_to_abandon_domain_token``).
 
 The module writes each token to disk before it uses it, and never returns to an earlier version. After a restart, it
 verifies the stored token in the same way as a new one.
@@ -50,7 +50,7 @@ from keystead.services.security_module.state.store import DomainKeyRetirement, M
 class Membership:
     """The domain token that this module has installed, and its domain keys. Owned by the event loop.
 
-    A module joins a domain by calling ``adopt_genesis``.
+    A module joins a domain by calling ``install_founding_document``.
     """
 
     def __init__(
@@ -89,9 +89,9 @@ class Membership:
 
     @property
     def promised_token(self) -> bytes:
-        """The domain token that this module has promised to install next, or else the installed one.
+        """The domain token that this module has committed to installing next; if there is none, the current one.
 
-        Raises NoDomain, PromiseMissing.
+        Raises NoDomain if the module has not joined a domain, and PromiseMissing if it has neither token.
         """
         record = self._require_domain()[0]
         token = record.promised_token or record.token
@@ -114,10 +114,13 @@ class Membership:
         self._install(current)
 
     def sign_genesis(self, encoded: bytes) -> bytes:
-        """Return this module's signature over a genesis (a domain's first state) that every operator has signed.
+        """Sign the document that creates a domain, after checking that every operator has signed it.
 
-        Raises NotPinned, WrongDomain if the module belongs to a domain, NotAMember if the genesis does not list its
-        keys, SignatureError, FormatError, UnsatisfiableRule.
+        Raises:
+            WrongDomain: the module already belongs to a domain.
+            NotPinned: the module's configuration does not specify this domain's ID.
+            NotAMember: the document does not list this module's public keys.
+            SignatureError, FormatError, UnsatisfiableRule: the document is invalid.
         """
         if not self.has_no_domain:
             raise errors.WrongDomain("the module already belongs to a domain")
@@ -129,11 +132,15 @@ class Membership:
         return genesis.sign_as_member(document.body, identity.id, identity.signing).signature
 
     def adopt_genesis(self, encoded: bytes) -> tokens.InstalledDomain:
-        """Install a fully signed genesis (a domain's first state) as version 0; return the installed domain.
+        """Install the fully signed document that creates a domain as version 0, and return the installed domain.
 
-        A module that joins later also starts here. It then installs each token in turn, and has no domain keys until a
-        token lists it as a member. Raises NotPinned, WrongDomain if the module belongs to another domain,
-        SignatureError, FormatError, UnsatisfiableRule.
+        A module that joins an existing domain also installs version 0 first, and then each later version in order. It
+        has no domain keys until a version lists it as a member.
+
+        Raises:
+            NotPinned: the module's configuration does not specify this domain's ID.
+            WrongDomain: the module belongs to another domain.
+            SignatureError, FormatError, UnsatisfiableRule: the document is invalid.
         """
         state = genesis.verify_genesis(encoded)
         if not self.has_no_domain:
@@ -159,7 +166,7 @@ class Membership:
     def promise_to_install(self, token: bytes, abandonment_proof: AbandonmentProof | None, now: int) -> bytes:
         """Return this module's signed promise to install this domain token next, and no other.
 
-        The promise is on disk before it is returned. Errors of ``make_install_promise`` pass through.
+        The promise is on disk before it is returned. Errors of ``make_promise_to_install_domain_token`` pass through.
         """
         record, current = self._require_domain()
         token = rebuild_token(current.state, current.hash, token)
@@ -171,7 +178,7 @@ class Membership:
         """Return a signed confirmation that this module will not install a domain token that a quorum has abandoned.
 
         The specification calls this confirmation a *release*. It is on disk before it is returned. Errors of
-        ``make_abandon_confirmation`` pass through.
+        ``make_consent_to_abandon_domain_token`` pass through.
         """
         record, current = self._require_domain()
         updated, signed = make_abandon_confirmation(self._state_store, record, current, approved, now)
@@ -179,10 +186,10 @@ class Membership:
         return signed
 
     def propose_sealing_key(self, dropping: bytes) -> bytes:
-        """Return a signed new public key, with which this module can receive the keys in the next domain token.
+        """Return a new public key for receiving the domain keys in the next change, signed by this module.
 
-        The specification calls this an *offer*. The private key is on disk before the public key is returned. Errors of
-        ``make_sealing_key_proposal`` pass through.
+        The specification calls this an *offer*. The private key is on disk before the public key is returned. Errors
+        from ``propose_key_for_receiving_domain_keys`` propagate.
         """
         record, current = self._require_domain()
         updated, key = make_sealing_key_proposal(self._state_store, record, current, dropping, self._randomness)
@@ -193,11 +200,14 @@ class Membership:
     def install_token(
         self, token: bytes, promises: tuple[bytes, ...], statement: bytes, now: int
     ) -> tokens.InstalledDomain:
-        """Verify and install a domain token that every required member has promised to install; return the domain.
+        """Verify and install the next domain token, and return the domain's new state and keys.
 
-        If the token is encrypted to the new key from ``propose_sealing_key``, the module's previous decryption key (its
-        sealing key) is destroyed. Raises PromiseBroken. Errors of verifying the token and the promises, of
-        ``require_token_not_abandoned`` and of ``open_domain_keys`` pass through. After an error, nothing has changed.
+        ``promises`` must contain every required member's signed commitment to this token. If the token is encrypted to
+        the new key from ``propose_sealing_key``, the module destroys its previous private key.
+
+        Raises PromiseBroken if this module has committed to a different token. Errors from checking the token and the
+        promises, and from ``require_domain_token_not_abandoned`` and ``open_domain_keys``, propagate. After an error,
+        nothing has changed.
         """
         record, current = self._require_domain()
         token = rebuild_token(current.state, current.hash, token)
@@ -226,11 +236,11 @@ class Membership:
         return self._install(installed)
 
     def export_token_key(self, statement: bytes) -> bytes:
-        """Return the key that decrypts the domain keys in the installed domain token, encrypted for a new member.
+        """Return the secret that decrypts the domain keys, encrypted to the public key of a new member.
 
-        ``statement`` is that member's signed confirmation that it has installed the same token. Raises NotAMember if
-        this module does not have the key. Errors of verifying the confirmation and of
-        ``encrypt_secrets_for_new_member`` pass through.
+        ``statement`` is the new member's signed confirmation that it has installed the same domain token as this
+        module. Raises NotAMember if this module does not have the secret. Errors from checking the confirmation and
+        from ``encrypt_secrets_for_new_member`` propagate.
         """
         record, current = self._require_domain()
         # Only a listed member that has installed this token gets the keys, so an abandoned token leaks none (ADR 0025).
@@ -242,9 +252,9 @@ class Membership:
             return tokens.encrypt_secrets_for_new_member(current, member, package, identity)
 
     def import_token_key(self, imported_random_key: bytes) -> tokens.InstalledDomain:
-        """Decrypt the domain keys with the key that another member exported for this module; return the domain.
+        """Decrypt the domain keys with the secret that another member sent, and return the domain's state and keys.
 
-        Raises NotAMember if this module is not a member. Errors of ``open_domain_keys`` pass through. After an error,
+        Raises NotAMember if this module is not a member. Errors from ``open_domain_keys`` propagate. After an error,
         nothing has changed.
         """
         record, current = self._require_domain()
@@ -276,7 +286,8 @@ class Membership:
         # The message is not authenticated, so it must never make an active member destroy the key that it still needs.
         if member is not None and member.role is MemberRole.ACTIVE:
             raise errors.StillMember(
-                "an active member destroys its former sealing key when it installs the token with the new one"
+                "cannot destroy the private key of a module that is still an active member of the domain; "
+                "the module destroys an old key itself when it switches to a new one"
             )
         if member is None and any(
             holder.sealing == sha256(identity.encode_public_sealing_key(identity.sealing)) for holder in state.holders
@@ -295,7 +306,7 @@ class Membership:
             return tokens.InstalledDomain(first, first.domain_id, {})
         # Rejects a stored record that combines this genesis with the chain of another domain.
         if record.predecessor.domain != first.domain:
-            raise errors.WrongDomain("the token's predecessor is of another domain than the genesis")
+            raise errors.WrongDomain("the module's state file contains data from two different domains")
         successor = succession.verify_next_token(record.predecessor, record.predecessor_hash, record.token, None)
         promise.require_install_promises(record.predecessor, record.predecessor_hash, successor, record.promises)
         return tokens.InstalledDomain(
@@ -312,7 +323,10 @@ class Membership:
         return tokens.open_domain_keys(successor, identity.id, key, imported_random_key, identity.device)
 
     def _send_token_to_device(self, record: MembershipRecord) -> None:
-        """Send the installed token to the module's HSM service, which wraps keys only for members in that token."""
+        """Tell the module's HSM service which modules are in the domain, by sending it the current domain token.
+
+        The service wraps keys only for these modules.
+        """
         device = self._state_store.identity.device
         if device is not None and record.token:
             device.send_domain_token(record.token, record.promises)

@@ -40,10 +40,15 @@ def make_install_promise(
 ) -> tuple[MembershipRecord, bytes]:
     """Sign a promise to install this domain token and no other.
 
-    Returns the updated membership record and the promise. A repeated call returns the same promise. Raises
-    PromiseBroken if the module has promised another token that ``abandonment_proof`` does not prove abandoned, and
-    Abandoned if this token is abandoned. Also raises NotAMember, TooEarly and OfferMissing. Errors of verifying the
-    token and of ``open_domain_keys`` pass through.
+    Returns the updated membership record and the promise. A repeated call returns the same promise. Errors from
+    checking the token and from ``open_domain_keys`` propagate.
+
+    Raises:
+        PromiseBroken: the module promised another token, and ``abandonment_proof`` does not show that it was cancelled.
+        Abandoned: a quorum has cancelled this token.
+        NotAMember: the token does not require this module's promise.
+        TooEarly: the token destroys a domain key before the waiting period has ended.
+        OfferMissing: the token is encrypted to a key that this module does not have.
     """
     token_hash = domain_token.hash_token(token)
     if token_hash == current.hash:
@@ -73,9 +78,9 @@ def get_promised_token_hash(record: MembershipRecord) -> bytes | None:
 def make_abandon_confirmation(
     state_store: StateStore, record: MembershipRecord, current: InstalledDomain, approved: bytes, now: int
 ) -> tuple[MembershipRecord, bytes]:
-    """Sign a confirmation that this module will not install a domain token that a quorum has abandoned.
+    """Sign a confirmation that this module will not install a domain token that a quorum has cancelled.
 
-    Returns the updated membership record and the confirmation. Errors of verifying the quorum's request pass through.
+    Returns the updated membership record and the confirmation. Raises a Refusal if the quorum's request is invalid.
     """
     abandonment = release.verify_abandonment_request(current.state, current.hash, approved, now)
     for encoded in record.releases:
@@ -96,11 +101,13 @@ def make_abandon_confirmation(
 def make_sealing_key_proposal(
     state_store: StateStore, record: MembershipRecord, current: InstalledDomain, dropping: bytes, randomness: Randomness
 ) -> tuple[MembershipRecord, RecipientKey | None]:
-    """Propose a new key pair (sealing key) with which this module will receive domain keys.
+    """Propose a new key pair with which this module will receive domain keys.
 
-    Returns the updated membership record, and the private key if it is new. ``dropping`` is the domain key that the
-    next domain token destroys, or empty if there is none. Raises NotAMember. Raises PromiseBroken if a token that is
-    encrypted to an earlier proposed key may still be installed.
+    Returns the updated membership record, and the private key if it is new. The argument ``dropping`` is the ID of the
+    domain key that the next change destroys, or empty if there is none.
+
+    Raises NotAMember if the module is not in the domain. Raises PromiseBroken if a pending change may still need a key
+    that the module proposed earlier.
     """
     identity = state_store.identity
     member = current.state.find_member(identity.id)
@@ -114,7 +121,9 @@ def make_sealing_key_proposal(
         # key that a pending token needs. A recovery member makes no promises, so it must always assume that such a
         # token exists.
         if record.promised or member.role is MemberRole.RECOVERY:
-            raise PromiseBroken("the module offered a key for another change that may still be installed")
+            raise PromiseBroken(
+                "the module cannot generate a new key: a pending domain change may need the key it proposed earlier"
+            )
     key = RecipientKey.generate(randomness)
     number = record.offers + 1
     signed = sign_proposed_sealing_key(
@@ -133,12 +142,13 @@ def make_sealing_key_proposal(
 def require_token_not_abandoned(
     record: MembershipRecord, current: InstalledDomain, successor: VerifiedNextToken, statement: bytes
 ) -> None:
-    """Raise Abandoned if a quorum has abandoned this domain token, so that the module must not install it.
+    """Raise Abandoned if a quorum has cancelled this domain token, so that the module must not install it.
 
-    If this module has only confirmed that it will not install the token, there is one exception: ``statement`` shows
-    that another member, whose promise the token needed, has installed it. That proves that the abandonment failed. The
-    check stops the coordinator (T5) from installing both an abandoned token and its replacement. Also raises
-    SignatureError, FormatError.
+    This stops a compromised coordinator from installing both a cancelled token and its replacement.
+
+    A cancellation can fail. The token is therefore still allowed if this module has only agreed to the cancellation,
+    without proof that it succeeded, and ``statement`` proves that another member has installed the token. Raises
+    SignatureError or FormatError if ``statement`` is invalid.
     """
     if successor.hash in record.abandoned:
         raise Abandoned("the module has proof that the token is abandoned")
@@ -151,7 +161,7 @@ def require_token_not_abandoned(
 
 
 def require_no_conflicting_promise(record: MembershipRecord, successor: VerifiedNextToken) -> None:
-    """Raise PromiseBroken if this module has promised to install another token."""
+    """Raise PromiseBroken if this module has committed to a next domain token other than ``successor``."""
     if get_promised_token_hash(record) not in {None, successor.hash}:
         raise PromiseBroken("the module has promised to install another token")
 

@@ -65,12 +65,14 @@ def open_domain_keys(
     imported_random_key: bytes = b"",
     device: Hsm | None = None,
 ) -> Mapping[DomainKeyId, LongTermKey]:
-    """Verify a token's MAC and key commitments, and return its domain keys. Changes no state.
+    """Verify a domain token's MAC and key commitments, and return the decrypted domain keys. Changes no state.
 
-    ``sealing`` is the private key that the token is encrypted to. A new member has no package (encrypted random key) in
-    the token, and passes the one that another member sent it as ``imported_random_key``. ``device`` is the HSM that
-    holds the module's domain keys, if they are not in memory. Raises NotAMember if there is no package; and SealError,
-    SignatureError, FormatError or DeviceUnavailable.
+    ``sealing`` is the module's private key. It decrypts the secret that the token contains for this module, and that
+    secret decrypts the domain keys. The token has no such secret for a new member, which instead passes the secret from
+    another member as ``imported_random_key``. ``device`` is the module's HSM, if it keeps its domain keys in one.
+
+    Raises NotAMember if there is no secret for this module. Also raises SealError, SignatureError, FormatError and
+    DeviceUnavailable.
     """
     state = successor.state
     opened: dict[DomainKeyId, LongTermKey] = {}
@@ -177,7 +179,7 @@ def issue_token(
     """Build the domain token for an approved change request, without installing it.
 
     The new token is verified like a received one. Raises NotExportable if this module cannot give the domain keys to
-    every recipient, and DeviceUnavailable. Errors of ``succession.verify_request`` and ``succession.verify_next_token``
+    every recipient, and DeviceUnavailable. Errors of ``succession.verify_request`` and ``succession.verify_next_domain_token``
     pass through.
     """
     approved = change_request.APPROVED_REQUEST_CODEC.decode(encoded_request)
@@ -232,9 +234,10 @@ def _seal_domain_keys(
     random_key: Secret,
     randomness: Randomness,
 ) -> tuple[SealedDomainKey, ...]:
-    """Encrypt the domain keys under the domain token's own random key.
+    """Encrypt each domain key under ``random_key``, which is unique to the new domain token.
 
-    If every recipient keeps its domain keys in an HSM, the entries contain no ciphertext.
+    If all modules in ``recipients`` keep their domain keys in HSMs, the result has only the keys' IDs and no
+    ciphertext.
     """
     if all(member.hsm_rsa_modulus for member in recipients):
         return tuple([SealedDomainKey(entry.id, bytes(NONCE_BYTES), b"") for entry in state.domain_keys])
@@ -253,10 +256,10 @@ def _seal_domain_keys(
 def encrypt_secrets_for_new_member(
     installed: InstalledDomain, member: Member, package: Secret, identity: ModuleIdentity
 ) -> bytes:
-    """Encrypt the secrets that unlock the domain keys for a new member.
+    """Return the secrets that decrypt the domain keys, encrypted to the public key of a new member.
 
-    The domain token that adds a member contains no secrets for it. ``package`` is this module's own decrypted copy of
-    them. Raises NotExportable, DeviceUnavailable.
+    The change that adds a member does not give it these secrets, so an existing member must send them. ``package`` is
+    this module's own plaintext copy of the secrets. Raises NotExportable, DeviceUnavailable.
     """
     if identity.device is None:
         with derive_mac_key(package) as body_mac_key:

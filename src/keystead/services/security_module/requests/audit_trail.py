@@ -28,12 +28,13 @@ def build_audit_block(
     batches: Sequence[tuple[ItemWithKeys, tuple[BatchAuditGroup, ...]]],
     now: int,
 ) -> RecordBlock | None:
-    """Return the audit block for these requests; None if there is nothing to record.
+    """Return the block of audit records for these requests; None if there is nothing to record.
 
-    The first three arguments are the results of the stages, with one entry per request. ``batches`` has the results of
-    the items of each batch. Requests without a valid proof of authentication are omitted. So are requests that the
-    front end will resubmit: those that need a custom key store first, had outdated records, or arrived before the
-    module was ready.
+    ``verified``, ``opened`` and ``outcomes`` each have one entry per request: its result after authentication, after
+    loading its keys, and after execution. ``batches`` has the per-item results of batch operations.
+
+    Requests without a valid proof of authentication are omitted. So are requests that the front end will resubmit:
+    those that need a custom key store first, had outdated records, or arrived before the module was ready.
     """
     caller_indexes: dict[bytes, int] = {}
     callers: list[bytes] = []
@@ -111,10 +112,10 @@ def _get_encryption_context(opened: ItemWithKeys, key_index: int, body: bytes) -
 
 
 def _get_keys_named_in_request(opened: ItemWithKeys, code: str) -> tuple[VerifiedKeyRecord, ...]:
-    """Return the keys that the request names, but not the keys of a listing.
+    """Return the KMS keys that the request specifies. Keys that a List operation merely returns are not included.
 
-    The keys of a successful request are already verified. Those of a failed request are verified here, because a front
-    end (T3) could supply the records of other keys to put false entries into the audit trail.
+    The keys of a successful request are already verified. Those of a failed request are verified here, because a
+    compromised front end could supply the records of other keys to put false entries into the audit trail.
     """
     if not code and opened.operation.effect != "reading":
         return opened.keys

@@ -25,7 +25,7 @@ class ForwardedChangeQueue:
         self._last_number = 0
 
     def add(self, change: KeyTransaction) -> None:
-        """Queue a change to keys, for the coordinator to store.
+        """Queue a transaction that creates or updates KMS keys, so that the coordinator can store it.
 
         An update of several keys' last-used times is split by key, so that a write conflict on one key does not lose
         the other updates.

@@ -5,10 +5,10 @@ need, and *vouchers*: the encrypted session keys with which the module verifies 
 each request. The front end is not trusted. ``RequestExecutor.execute_frame`` passes all requests through the functions
 of ``stages``:
 
-1. ``verify_item`` checks that an authentication service vouches for exactly this request body.
-2. ``decode_item`` parses and validates the body.
+1. ``verify_request_authentication`` checks that an authentication service vouches for exactly this request body.
+2. ``decode_authenticated_request`` parses and validates the body.
 3. ``load_keys`` decrypts the key records, and rejects outdated ones, and those with new material that is not confirmed.
-4. ``execute_item`` checks that these are the keys that the request names, evaluates policies and key states, and runs
+4. ``authorize_and_execute_request`` checks that these are the keys that the request names, evaluates policies and key states, and runs
    the operation.
 
 A request that fails in one stage gets its error as its outcome and skips the remaining stages. It does not affect the
@@ -111,9 +111,9 @@ class _BatchTimeBudget:
         """CPU time at the first check."""
 
     def is_exhausted(self, factor: float) -> bool:
-        """Return whether the time budget, multiplied by ``factor`` (1 or slightly more), is used up.
+        """Return whether the batch has used up its time budget. A ``factor`` above 1 extends the budget.
 
-        CPU time cannot pass faster than wall-clock time, so the CPU clock is read only after enough of the latter.
+        The CPU clock is read only after enough wall-clock time has passed that the CPU budget could be used up.
         """
         now = self._clock.monotonic()
         if self._cpu_start < 0:
@@ -178,15 +178,18 @@ class RequestExecutor:
         try:
             self._rollback_guard.check(metadata, now)
         except ServiceError:
-            raise RecordError("the record is outdated") from None
+            raise RecordError("the supplied key record is outdated: the module has seen a newer one") from None
 
     def execute_frame(self, content: Buffer, audience: OperatorId, client_level: int, now: int) -> bytearray:
-        """Execute a frame of requests, and return the response in a buffer that the caller wipes.
+        """Execute the requests in one message from a front end, and return the encoded response.
 
-        ``client_level`` is the highest format level that the sender supports.
+        The caller must wipe the returned buffer. ``client_level`` is the highest format level that the sender supports.
+        After an exception, none of the requests gets a response.
 
-        Raises FormatError; NotWrittenDown if the audit trail cannot be written; and DeviceUnavailable or NotInDevice if
-        another module has to execute the frame. After an error, no request of the frame gets a response.
+        Raises:
+            FormatError: the message is malformed.
+            NotWrittenDown: the audit trail cannot be written.
+            DeviceUnavailable, NotInDevice: the HSM is unavailable or lacks a key, so another module must take over.
         """
         work = decode_request_frame(content)
         self.request_count += len(work.items)

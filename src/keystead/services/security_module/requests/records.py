@@ -47,14 +47,15 @@ class RollbackGuard:
         self._generations: OrderedDict[KeyId, tuple[int, int]] = OrderedDict()
 
     def check(self, metadata: KeyMetadata, now: int, *, is_committed: bool = False) -> None:
-        """Check that a key record is not older than the newest one seen of that key, and track it if it is newer.
+        """Reject a key record if the module has seen a newer one for the same key; otherwise remember its version.
 
-        A recently changed record is tracked only if ``is_committed``, which a front end announces after its commit.
-        Otherwise the module might track a change that is never committed, and then reject the stored record as outdated
-        until it restarts.
+        The version of a recently changed record is remembered only if ``is_committed`` is true, meaning that a front
+        end has reported the database commit. Remembering a change that is never committed would make the module reject
+        the stored record until it restarts.
 
-        If a newer record appeared recently, this raises ServiceError with OUTDATED_RECORDS_CODE, so that the front end
-        reads the record again. If it appeared longer ago, the repository was rolled back, and this raises RecordError.
+        If the newer record appeared recently, this raises ServiceError with OUTDATED_RECORDS_CODE, so that the front
+        end reads the record again. If it appeared longer ago, the repository was rolled back, and this raises
+        RecordError.
         """
         newest_seen = self._generations.get(metadata.key_id)
         if newest_seen is None or metadata.generation > newest_seen[0]:
@@ -148,8 +149,8 @@ class FrameKeyRecords:
     def open_keys(self, indexes: tuple[int, ...], account: str) -> tuple[VerifiedKeyRecord, ...]:
         """Decrypt and return the key records at these indexes.
 
-        Raises ServiceError with ThrottlingException if the account exceeds its share. Errors of ``open_key`` pass
-        through.
+        Raises ServiceError with ThrottlingException if the account has used more than its share of the module's
+        processing time. Errors from ``decrypt_record`` propagate.
         """
         # Stops one account from monopolizing the module with long listings (L12).
         if len(indexes) > MAX_KEYS_PER_REQUEST:
@@ -160,10 +161,10 @@ class FrameKeyRecords:
         return tuple([self.open_key(index) for index in indexes])
 
     def open_page(self, indexes: tuple[int, ...]) -> tuple[VerifiedKeyRecord, ...]:
-        """Decrypt the key records for one page of a listing, even if some have changed since; raises RecordError.
+        """Decrypt the key records for one page of a List operation, tolerating recently outdated ones.
 
-        If keys change constantly, every page would otherwise be outdated on arrival. The results are not shared with
-        the other requests of the frame, which may use the same records and need their newest state.
+        If outdated records were rejected, a listing could never succeed while keys change constantly. The results are
+        not shared with other requests in the same message, which need the newest state of each key. Raises RecordError.
         """
         keys = tuple([self._cache.open(self._records[index]) for index in indexes])
         for key in keys:
@@ -180,9 +181,9 @@ class FrameKeyRecords:
                 material_guard.confirm(metadata, self._now)
 
     def open_key(self, index: int) -> VerifiedKeyRecord:
-        """Decrypt the key record at this index, and check that it is not outdated; raises RecordError.
+        """Decrypt the key record at position ``index`` in the front end's message; raises RecordError.
 
-        Errors of ``RollbackGuard.check`` pass through.
+        ``RollbackGuard.check`` rejects the record if the module has seen a newer one for the same key.
         """
         key = self._opened.get(index)
         if key is None:

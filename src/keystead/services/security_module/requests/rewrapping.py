@@ -30,10 +30,10 @@ class RecordRewrapper:
         self._previous_request_count = 0
 
     def rewrap_frame(self, content: Buffer, served: int) -> bytearray:
-        """Rewrap a frame of records, and return the response; raises FormatError, NoDomain.
+        """Rewrap the key records in one message from the coordinator, and return the response.
 
-        ``served`` is the number of customers' requests since the process started. The coordinator slows down when it
-        grows.
+        The argument ``served`` is the number of customer requests since the process started. The response reports the
+        increase, so that the coordinator can slow down while the module is busy. Raises FormatError, NoDomain.
         """
         newest = self._vault.newest_domain_key
         opened = run_stage(
@@ -70,7 +70,7 @@ class RecordRewrapper:
         )
 
     def _rewrap_metadata(self, rewrapped: "_RewrappedTokens", newest: DomainKeyId) -> RewrappedKey:
-        """Re-encrypt the metadata record, updated with the digests of the re-encrypted key material."""
+        """Put the digests of a key's re-encrypted material into its metadata record, then re-encrypt the record."""
         key, tokens = rewrapped.key, rewrapped.tokens
         if not tokens and read_domain_key_id(key.sealed) == newest:
             return RewrappedKey(left_behind=rewrapped.left_behind)
@@ -95,9 +95,9 @@ class _RewrappedTokens(msgspec.Struct, frozen=True, gc=False):
 
 
 def _convert_error_to_outcome(_index: int, error: Exception) -> RewrappedKey:
-    """Turn a Refusal of one key record into that record's result.
+    """Return a failed result for a key record that was rejected, so that the other records are still rewrapped.
 
-    Any other error, and an unavailable HSM, is raised again and fails the whole rewrap request.
+    Re-raises DeviceUnavailable and any error that is not a Refusal. These fail the whole rewrap request.
     """
     if not isinstance(error, Refusal) or isinstance(error, DeviceUnavailable):
         raise error

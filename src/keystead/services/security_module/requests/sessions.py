@@ -44,12 +44,12 @@ _CLAIMS_CODEC: Final[StrictCodec[SessionClaims]] = StrictCodec(SessionClaims, "t
 
 
 def build_associated_data(domain: DomainId) -> bytes:
-    """Return the associated data that binds an encrypted session token (operator key token) to its domain."""
+    """Return the associated data that binds an encrypted session token to its domain."""
     return join_length_prefixed(domain)
 
 
 def pack_token_content(session_key: Buffer, claims: SessionClaims) -> bytearray:
-    """Return the plaintext of a token in a buffer that the caller wipes."""
+    """Encode the session key and the claims as the plaintext of a session token, in a buffer that the caller wipes."""
     encoded_claims = _CLAIMS_CODEC.encode(claims)
     packed = bytearray(SESSION_KEY_BYTES + len(encoded_claims))
     packed[:SESSION_KEY_BYTES] = session_key
@@ -58,7 +58,7 @@ def pack_token_content(session_key: Buffer, claims: SessionClaims) -> bytearray:
 
 
 def unpack_claims(packed: Buffer) -> SessionClaims:
-    """Return the claims in a token's plaintext, which follow the session key; raises FormatError."""
+    """Decode the claims from a decrypted session token, skipping the session key at its start; raises FormatError."""
     return _CLAIMS_CODEC.decode(bytes(memoryview(packed)[SESSION_KEY_BYTES:]))
 
 
@@ -90,7 +90,10 @@ class SessionManager:
         self._opened.clear()
 
     def grant(self, admitted: VerifiedHello, now: int) -> GrantedSession:
-        """Return a new session for an operator with a verified handshake; raises NoDomain without a domain key."""
+        """Create a session for a client whose handshake has been verified.
+
+        Raises NoDomain if the module has no domain key with which to encrypt the session token.
+        """
         session_key = Secret.random(SESSION_KEY_BYTES, self._randomness)
         expires = now + SESSION_LIFETIME_MS
         packed = pack_token_content(session_key.view, SessionClaims(admitted.operator, now, expires))
@@ -100,7 +103,7 @@ class SessionManager:
         return GrantedSession(session_key=session_key, operator_key_token=token, expires=expires)
 
     def open(self, token: bytes, now: int) -> OpenedSession:
-        """Decrypt an operator's session token (operator key token), and return its session.
+        """Decrypt a session token, and return the session that it describes.
 
         Does not check the expiry. Raises FormatError, SealError, NoDomain.
         """
@@ -112,9 +115,11 @@ class SessionManager:
         return opened
 
     def open_authentication_session(self, token: bytes, now: int) -> Mac:
-        """Decrypt an authentication service's session token, and return the MAC that verifies its proofs of requests.
+        """Decrypt an authentication service's session token, and return the HMAC object for that session.
 
-        Raises UnknownVoucher unless the session is valid and the domain lists its operator with the VOUCH permission.
+        The service attaches a MAC to each request that it has authenticated, and the HMAC object verifies these MACs.
+        Raises UnknownVoucher if the session is invalid, or if the domain does not allow the service to authenticate
+        requests.
         """
         try:
             opened = self.open(token, now)
@@ -126,9 +131,7 @@ class SessionManager:
         # Stops a front end (T3) from authenticating requests with its own session, and locks out a removed
         # authentication service.
         if opened.owner.operator not in self._vouch_operators:
-            raise UnknownVoucher(
-                "the service that authenticated the request lacks the 'vouch' permission in the domain"
-            )
+            raise UnknownVoucher("the domain does not allow this service to authenticate requests (permission 'vouch')")
         return opened.proofs
 
     def _cache_session(self, token: bytes, opened: OpenedSession, now: int) -> None:

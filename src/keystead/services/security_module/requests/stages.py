@@ -70,10 +70,11 @@ class VerifiedItem(msgspec.Struct, frozen=True, gc=False):
 
 
 def verify_item(item: EncodedWorkItem, voucher: Mac | Refusal, audience: OperatorId, now: int) -> VerifiedItem:
-    """Verify the authentication service's proof of a request; raises UnknownVoucher, ProofError, FormatError.
+    """Verify the MAC with which the authentication service confirmed that the client signed this request.
 
-    ``voucher`` is the MAC that verifies proofs, or the error from decrypting the authentication service's session
-    token. ``audience`` is the operator whose session carried the request.
+    The argument ``voucher`` is the HMAC object of the authentication service's session. If that session was rejected,
+    the argument is the exception, which is raised here. ``audience`` is the ID of the service that sent the request to
+    this module. Raises UnknownVoucher, ProofError, FormatError.
     """
     if isinstance(voucher, Refusal):
         raise voucher
@@ -92,7 +93,10 @@ class DecodedItem(msgspec.Struct, frozen=True, gc=False):
 
 
 def decode_item(verified: VerifiedItem) -> DecodedItem:
-    """Decode the request; raises ServiceError if it is invalid, ProofError if it does not concern this region."""
+    """Decode the body of an authenticated request; raises ServiceError if it is invalid.
+
+    Raises ProofError if the request was authenticated for another region and does not involve this one.
+    """
     claims = verified.claims
     # The operation's name comes from the authentication service's proof, and the module parses the signed body itself.
     # Nothing that the front end has parsed is trusted (M4).
@@ -110,7 +114,7 @@ def _bind_contexts_to_service(request: Shape) -> Shape:
     """Mark the request's encryption contexts as supplied by a service that acts on the customer's behalf.
 
     Marked contexts never match a customer's own. This stops customers from making ciphertexts that the storage service
-    would accept as its own data keys (M36).
+    would accept as its own data keys (mitigation M36 in the threat model).
     """
     contexts = {
         name: ServiceEncryptionContext(getattr(request, name) or {})
@@ -148,10 +152,11 @@ class ItemWithKeys(msgspec.Struct, frozen=True, gc=False):
 def load_keys(
     decoded: DecodedItem, records: FrameKeyRecords, material_guard: NewMaterialGuard | None, now: int
 ) -> ItemWithKeys:
-    """Decrypt the records that the request names. Errors of ``FrameKeyRecords.open_keys`` pass through.
+    """Decrypt the key records that the request needs.
 
-    A page of a listing may contain keys that have changed since it was read. Raises ServiceError with
-    UNCONFIRMED_MATERIAL_CODE if there is a ``material_guard`` and it withholds a key's material.
+    Recently outdated records are accepted only for List operations. Raises ServiceError with UNCONFIRMED_MATERIAL_CODE
+    if there is a ``material_guard`` and it withholds a key's material. Errors from
+    ``KeyRecordsForRequests.decrypt_records`` propagate.
     """
     item = decoded.item
     try:
@@ -182,7 +187,10 @@ def _is_listing(decoded: DecodedItem) -> bool:
 
 
 def encode_response(request: bytes, result: OperationResult) -> WorkItemResult:
-    """Return the outcome of a successful request, and wipe its secrets. ``request`` is the digest of its body."""
+    """Encode the result of a successful operation, and wipe the secrets in ``result``.
+
+    The argument ``request`` is a digest that identifies the request body.
+    """
     code = BATCH_UNFINISHED_CODE if result.is_unfinished else ""
     if not result.secrets:
         return WorkItemResult(
@@ -229,10 +237,10 @@ def execute_item(
     dependencies: RequestDependencies,
     is_time_up: Callable[[float], bool],
 ) -> OperationResult:
-    """Check the key references, policies and key state, and execute the operation.
+    """Check the policies, the key state and that the right keys were supplied, then execute the operation.
 
-    A batch is executed only as far as time allows. Raises ServiceError, RecordError, ProofReplayed and
-    KeyStoreRequired, and FormatError for a batch that is already finished.
+    A batch is executed only as far as time allows. Raises FormatError for a batch that is already finished. Also raises
+    ServiceError, RecordError, ProofReplayed and KeyStoreRequired.
     """
     part = UNLIMITED_TIME_SLICE
     if opened.operation.name in BATCH_OPERATIONS:

@@ -37,7 +37,7 @@ class DeviceRootSecretStorage:
         return self._device.list_root_secrets()
 
     def create_next_secret(self, after: int) -> HsmKeyHandle:
-        """Create the next secret in the device."""
+        """Generate root secret number ``after + 1`` in the HSM, and return a handle to it."""
         secret = self._device.create_root_secret(after + 1)
         self._pending_deletions.discard(after + 1)
         return secret

@@ -67,7 +67,7 @@ class EscrowConnection(ChannelHandler):
         self._key: RecipientKey | None = None
 
     def on_channel_open(self, channel: Channel) -> None:
-        """Send the public key with which the client encrypts its first secrets."""
+        """Send a public key, with which the connecting module can encrypt the root secrets that it stores here."""
         self._channel = channel
         channel.send(root_escrow.RESPONSE_CODEC.encode(self._rotate_key()))
 
@@ -81,7 +81,10 @@ class EscrowConnection(ChannelHandler):
             self._channel.close()
 
     def on_channel_close(self) -> None:
-        """Destroy the connection's key. Stored secrets remain, because their owner may have crashed."""
+        """Destroy the connection's private key, but keep the stored root secrets.
+
+        The module that stored them may have crashed, and then needs them to restart.
+        """
         self._channel = None
         self._wipe_key()
 
@@ -132,14 +135,19 @@ class EscrowClient(ChannelHandler):
         return self._channel is not None
 
     def on_channel_open(self, channel: Channel) -> None:
-        """Wait for the other module's public key, and assume that it still holds secrets from an earlier connection."""
+        """Wait for the peer module's public key.
+
+        The peer may still hold root secrets from an earlier connection. Until it confirms an update, old root secrets
+        therefore do not count as erased.
+        """
         self._channel = channel
         self._slot.set_escrowed_revision(self._escrow)
 
     def on_channel_message(self, message: Buffer) -> None:
-        """Process the other module's response: its next public key, or the root secrets that were requested.
+        """Process a response from the peer module that stores a copy of this module's root secrets.
 
-        An invalid response closes the connection.
+        The response contains either the public key for encrypting the next update, or the requested root secrets. An
+        invalid response closes the connection.
         """
         if self._channel is None:
             return
@@ -170,7 +178,10 @@ class EscrowClient(ChannelHandler):
             channel.close()
 
     def synchronize(self) -> None:
-        """Fetch this module's root secret from the other module if it is missing here; otherwise update that copy."""
+        """Synchronize this module's root secrets with the copy that a peer module stores.
+
+        If this module lacks its current root secret, fetch it from the peer. Otherwise, update the peer's copy.
+        """
         slot, channel = self._slot, self._channel
         if channel is None or not self._key:
             return
@@ -235,7 +246,7 @@ class EscrowClients:
                 client.close()
 
     async def wait_until_ready(self) -> None:
-        """Wait until the module can start."""
+        """Wait until this module has its root secret or, if the module is new, until a peer has stored a copy of it."""
         while not self._slot.is_ready:
             self._changed.clear()
             await self._changed.wait()
@@ -260,7 +271,7 @@ class EscrowClients:
             self._remove_escrow(escrow)
 
     def _remove_escrow(self, escrow: str) -> None:
-        """Forget another module whose process has ended, and with it its copy of this module's root secrets."""
+        """Stop tracking a peer module whose process has ended. Its copy of the root secrets no longer exists."""
         self._clients.pop(escrow).close()
         self._slot.remove_escrow(escrow)
 

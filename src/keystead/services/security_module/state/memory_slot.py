@@ -48,7 +48,7 @@ class MemoryRootSecretStorage:
         self._current_generation = generation
         self._secrets: dict[int, Secret] = {}
         self._escrows: dict[str, int] = {}
-        """The revision that each escrow has confirmed, or ``_UNKNOWN_REVISION``."""
+        """The revision that each escrow has confirmed, or ``_UNKNOWN_SECRETS_REVISION``."""
         if generation == 0:
             self._generate_next_secret()
 
@@ -59,7 +59,7 @@ class MemoryRootSecretStorage:
 
     @property
     def is_ready(self) -> bool:
-        """Whether the module can start. A new module must first have its root secret held by another module."""
+        """Whether the module can start. A new module must wait until another module holds a copy of its root secret."""
         return self.has_current_secret and (self._current_generation > 0 or self._is_held_by_another_module)
 
     @property
@@ -68,7 +68,10 @@ class MemoryRootSecretStorage:
         return all(revision == self.revision for revision in self._escrows.values())
 
     def load_secrets(self) -> Mapping[int, Secret]:
-        """Return the current root secret by its generation number, but not the next one, which is not in use yet."""
+        """Return ``{generation: secret}`` for the current root secret, or an empty mapping if it is missing.
+
+        The secret that was generated in advance for the next generation is not included.
+        """
         return (
             {self._current_generation: self._secrets[self._current_generation]}
             if self._current_generation in self._secrets
@@ -76,7 +79,10 @@ class MemoryRootSecretStorage:
         )
 
     def create_next_secret(self, after: int) -> Secret:
-        """Switch to the next root secret and return it; raises NoKeeper unless another module holds a copy."""
+        """Switch to the root secret that was generated in advance, and return it.
+
+        Raises ``NoKeeper`` if no other module holds a copy of the new secret yet.
+        """
         # A file sealed under a secret that no other module holds would be lost at the next restart.
         if not self._is_held_by_another_module:
             raise NoKeeper("no other module of this host holds the next root secret yet")
@@ -108,7 +114,10 @@ class MemoryRootSecretStorage:
         return content
 
     def restore(self, content: Secret) -> None:
-        """Restore the current root secret from the copy that another module held, if the copy contains it."""
+        """Restore the current root secret from ``content``, the list of root secrets that another module returned.
+
+        Does nothing if the list lacks the current secret.
+        """
         for start in range(0, len(content) - _ROOT_SECRET_ENTRY_BYTES + 1, _ROOT_SECRET_ENTRY_BYTES):
             generation = int.from_bytes(content.view[start : start + GENERATION_BYTES], "big")
             secret = Secret.from_buffer(content.view[start + GENERATION_BYTES : start + _ROOT_SECRET_ENTRY_BYTES])
@@ -117,9 +126,10 @@ class MemoryRootSecretStorage:
                 self._generate_next_secret()
 
     def set_escrowed_revision(self, escrow: str, revision: int = _UNKNOWN_REVISION) -> None:
-        """Record which revision of the root secrets another module (an escrow) holds.
+        """Record which revision of this module's root secrets a peer module holds.
 
-        If that is unknown, the escrow may hold any secret that it ever received.
+        Omit ``revision`` if it is unknown. The peer is then assumed to hold every secret that it ever received, so none
+        of them counts as erased.
         """
         self._escrows[escrow] = revision
         self.on_change()

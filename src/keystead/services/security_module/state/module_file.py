@@ -33,7 +33,7 @@ def read_generation(disk: Disk) -> int:
 
 
 def can_open(disk: Disk, root: LongTermKey) -> bool:
-    """Whether this root secret opens the module's file."""
+    """Return whether the root secret ``root`` decrypts the module's state file."""
     try:
         _decrypt_file(disk.read(FILE_NAME) or b"", root).wipe()
     except SealError:
@@ -54,7 +54,7 @@ def _decrypt_file(content: bytes, root: LongTermKey | None) -> Secret:
 
 @contextmanager
 def _translate_write_errors() -> Iterator[None]:
-    """Raise NotKept if a write fails and has left the old file unchanged."""
+    """Report a failed disk write that left the old file unchanged as the error ``NotKept``."""
     try:
         yield
     except FileUnchanged as error:
@@ -104,7 +104,11 @@ class ModuleFile:
         return opened
 
     def save(self, content: Buffer) -> None:
-        """Replace the content durably. If this raises NotKept or DeviceUnavailable, nothing has changed."""
+        """Replace the content of the module's state file, and sync it to disk.
+
+        Raises ``NotKept`` if the write fails, and DeviceUnavailable if the HSM fails. In both cases nothing has
+        changed.
+        """
         if self._root is None:
             self._destroy_stale_root_secrets()
             self.save_under_new_root_secret(content)
@@ -112,9 +116,10 @@ class ModuleFile:
             self._write(content, self._generation, self._root)
 
     def save_under_new_root_secret(self, content: Buffer) -> None:
-        """Write the file under a new root secret (its encryption key), and destroy the previous secret.
+        """Write the state file under a new root secret (its encryption key), and destroy the previous secret.
 
-        If this raises NotKept, NoKeeper or DeviceUnavailable, nothing has changed.
+        Nothing has changed if the write fails (``NotKept``), if no other module holds a copy of the new secret
+        (``NoKeeper``), or if the HSM fails (``DeviceUnavailable``).
         """
         before, root = self._generation, self._root
         with _translate_write_errors(), durable(DurableStep.SLOT_PREPARATION):

@@ -39,18 +39,20 @@ class RootSecretStorage(Protocol):
 
     @property
     def is_erasure_complete(self) -> bool:
-        """Whether no other process can still hold a secret that was destroyed here."""
+        """Whether every root secret that this module has destroyed is also gone from all other processes."""
 
     def load_secrets(self) -> Mapping[int, LongTermKey]:
         """Return the root secrets by generation number; raises OperatorError if their storage is damaged."""
 
     def create_next_secret(self, after: int) -> LongTermKey:
-        """Create the secret of generation ``after + 1``, store it durably, and return it.
+        """Create root secret number ``after + 1``, store it durably, and return it.
 
-        The previous secret remains.
+        The previous secret remains. After an error, nothing has changed.
 
-        Raises NoKeeper if the secret would not survive a restart, DeviceUnavailable if its device does not respond, and
-        FileUnchanged if the write fails. After an error, nothing has changed.
+        Raises:
+            NoKeeper: no other module holds a copy, so the secret would not survive a restart.
+            DeviceUnavailable: the HSM does not respond.
+            FileUnchanged: the write failed, and left the old file unchanged.
         """
 
     def destroy(self, generation: int) -> None:
@@ -138,7 +140,7 @@ class PassphraseRootSecretStorage:
         found = {}
         for file, content in read_root_secret_files(self._disk, _PASSPHRASE_FILE_PREFIX):
             if len(content) != _PASSPHRASE_FILE_BYTES or content[: len(_FORMAT_BYTE)] != _FORMAT_BYTE:
-                raise OperatorError(f"{file} is damaged", "use another copy of the recovery member's files")
+                raise OperatorError(f"{file} is damaged", "use another copy of the offline recovery module's files")
             found[int.from_bytes(content[len(_FORMAT_BYTE) : _HEADER_BYTES - SALT_BYTES], "big")] = (
                 self._decrypt_secret(content)
             )
@@ -169,4 +171,7 @@ class PassphraseRootSecretStorage:
             try:
                 return open_key(key.view, Label.PASSPHRASE_SLOT, nonce, sealed, header)
             except SealError:
-                raise ForbiddenError("the passphrase is wrong, or the file was changed", "try again") from None
+                raise ForbiddenError(
+                    "the passphrase is wrong, or the file was changed",
+                    "check the passphrase, or use another copy of the file",
+                ) from None

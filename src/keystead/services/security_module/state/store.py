@@ -55,7 +55,7 @@ class ModuleIdentity:
         return compute_module_fingerprint(self.signing.public, self.encode_public_sealing_key(self.sealing), self.slot)
 
     def encode_public_sealing_key(self, sealing: RecipientKey) -> bytes:
-        """Encode the public key with which this module receives domain keys, in the format of the domain's state.
+        """Encode the public key with which this module receives domain keys, as it appears in the list of members.
 
         If the module keeps its domain keys in an HSM, the HSM's public key is appended.
         """
@@ -128,9 +128,15 @@ class StateStore:
         """None while the module belongs to no domain."""
 
     def require_old_root_secrets_erased(self) -> None:
-        """Raise NotShredded while another process may hold a root secret that was destroyed here."""
+        """Check that no other process can still have a copy of a root secret that this module has erased.
+
+        Raises ``NotShredded`` if such a copy may exist.
+        """
         if not self._file.is_erasure_complete:
-            raise NotShredded("another module may still hold this module's former root secret: try again in a moment")
+            raise NotShredded(
+                "another module has not yet confirmed that it erased its copy of this module's old root secret: "
+                "try again in a moment"
+            )
 
     def save(self, record: MembershipRecord) -> None:
         """Durably replace the module's record of its domain membership, leaving its keys unchanged."""
@@ -141,10 +147,10 @@ class StateStore:
         self._write(self.identity, offered, record)
 
     def replace_sealing_key(self, sealing: RecipientKey, record: MembershipRecord) -> None:
-        """Replace the module's decryption (sealing) key and the key of its file, and destroy the previous ones.
+        """Replace the module's private decryption key and its root secret, and destroy the previous ones.
 
-        Old copies of the module's file cannot be opened afterwards. If the root secret cannot be replaced now, this
-        raises NoKeeper and changes nothing.
+        The root secret encrypts the state file, so old copies of that file cannot be decrypted afterwards. If no other
+        module holds a copy of the new root secret yet, this raises ``NoKeeper`` and changes nothing.
         """
         before, offered = self.identity, self.offered_key
         self._write(replace(before, sealing=sealing), None, record, renewed=True)
@@ -196,7 +202,7 @@ def open_state_store(slot: RootSecretStorage, disk: Disk, randomness: Randomness
     try:
         state_store.create()
     except NotKept as refusal:
-        raise OperatorError(str(refusal), "free some space on the disk, or repair it") from None
+        raise OperatorError(str(refusal), "free some disk space, or repair the disk") from None
     return state_store
 
 

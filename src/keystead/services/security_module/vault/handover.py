@@ -49,9 +49,10 @@ class HandoverTokenSealer(KeyHandoverService):
         self._seal_usable_token = token
 
     def encrypt_material_for_owner(self, key: VerifiedKeyRecord) -> KeyMaterialForOwner:
-        """Encrypt a key's material to give it to the key's owner; raises RecordError.
+        """Encrypt a key's material so that it can be given to the key's owner; raises RecordError.
 
-        Also returns the key tokens to store, which keep a copy of that ciphertext until the owner confirms receipt.
+        The result also contains the records to store for each key version. They include a copy of the ciphertext until
+        the owner confirms receipt.
         """
         tokens, versions = [], []
         for number in _list_version_numbers(key.metadata):
@@ -71,7 +72,10 @@ class HandoverTokenSealer(KeyHandoverService):
         return KeyMaterialForOwner(_encode_sealed_key(key.metadata, versions), tuple(tokens))
 
     def recompute_sealed_key(self, key: VerifiedKeyRecord) -> bytes:
-        """Return the encrypted material for the owner again; raises RecordError if Keystead has deleted its copy."""
+        """Return Keystead's copy of the encrypted key material, so that the owner can download it again.
+
+        Raises RecordError if that copy has been deleted.
+        """
         versions = []
         for number in _list_version_numbers(key.metadata):
             with self._outer_layer.open(key, number) as content:
@@ -81,9 +85,10 @@ class HandoverTokenSealer(KeyHandoverService):
         return _encode_sealed_key(key.metadata, versions)
 
     def discard_sealed_key(self, key: VerifiedKeyRecord) -> tuple[KeyTokenChange, ...]:
-        """Delete Keystead's copy of the encrypted material that the owner has received; raises RecordError.
+        """Delete Keystead's copy of the encrypted key material, after the owner has confirmed receipt.
 
-        Returns the key tokens to store, which contain only the secret that decrypts the owner's copy.
+        Returns the new record for each key version, which contains only the secret that decrypts the owner's copy.
+        Raises RecordError.
         """
         tokens = []
         for number in _list_version_numbers(key.metadata):
@@ -92,9 +97,10 @@ class HandoverTokenSealer(KeyHandoverService):
         return tuple(tokens)
 
     def restore_key_tokens(self, key: VerifiedKeyRecord, sealed_key: bytes) -> tuple[KeyTokenChange, ...]:
-        """Decrypt the material that the owner has returned, and return regular key tokens for it.
+        """Make a suspended key usable again from ``sealed_key``, the encrypted material that the key's owner kept.
 
-        Raises FormatError, SealError, RecordError.
+        Returns the material of each key version, encrypted under the domain key. Raises FormatError, SealError,
+        RecordError.
         """
         parts = {version.number: version.sealed for version in SEALED_KEY_CODEC.decode(sealed_key).versions}
         tokens = []
@@ -115,7 +121,10 @@ class HandoverTokenSealer(KeyHandoverService):
         return tuple(tokens)
 
     def rewrap(self, key: VerifiedKeyRecord, version: int) -> KeyTokenChange:
-        """Re-encrypt the stored secret of a key version under the newest domain key; raises RecordError."""
+        """Re-encrypt what Keystead stores for one version of a handed-over key, under the newest domain key.
+
+        Raises RecordError.
+        """
         return self._outer_layer.rewrap(key, version)
 
 

@@ -38,13 +38,16 @@ class HsmKeys:
         self._open_keys: OrderedDict[CacheKey, tuple[AccountId, HsmKeyHandle]] = OrderedDict()
 
     def set_members(self, members: Iterable[ModuleId]) -> None:
-        """Set the domain members for whose HSMs keys are wrapped from now on, and close all open key handles."""
+        """Set the modules whose HSMs get a wrapped copy of each key from now on, and close all key handles."""
         self._members = tuple(sorted(members))
         while self._open_keys:
             self._close(next(iter(self._open_keys)))
 
     def generate(self, metadata: KeyMetadata, version: int) -> NewKeyToken:
-        """Return the key token of a new key version; raises DeviceUnavailable, NotExportable."""
+        """Generate a key version in the HSM, and return its wrapped copies, encrypted for storage.
+
+        Raises DeviceUnavailable, NotExportable.
+        """
         key = self._require_device().generate(metadata.key_id)
         try:
             return NewKeyToken(
@@ -54,7 +57,10 @@ class HsmKeys:
             key.wipe()
 
     def rewrap(self, key: VerifiedKeyRecord, version: int) -> KeyTokenChange:
-        """Rewrap a version's token for the current members, under the newest domain key. Raises as ``open`` does."""
+        """Wrap a key version for the HSM of each current member, and encrypt the result under the newest domain key.
+
+        Raises the same exceptions as ``open``.
+        """
         opened = self._unwrap_in_device(
             (key.get_token(version), build_key_token_associated_data(key.metadata, version)), key.metadata
         )
@@ -64,10 +70,10 @@ class HsmKeys:
             opened.wipe()
 
     def open(self, key: VerifiedKeyRecord, version: int) -> HsmKeyHandle:
-        """Return a version of a key, which stays open in the device.
+        """Load a key version into this module's HSM, and return a cached handle to it.
 
-        Raises NotInDevice if the key was created before this module joined the domain, and has no copy for its device
-        yet. Also raises RecordError, DeviceUnavailable.
+        Raises NotInDevice if the key was created before this module joined the domain and has not been wrapped for this
+        HSM yet. Also raises RecordError, DeviceUnavailable.
         """
         cache_key = key.get_token(version), build_key_token_associated_data(key.metadata, version)
         if cache_key in self._open_keys:
@@ -100,7 +106,10 @@ class HsmKeys:
                 for start in starts
             }
             if self._module not in wrapped:
-                raise NotInDevice("the key is older than the module: begin a rotation of the domain key")
+                raise NotInDevice(
+                    "the KMS key was created before this module joined, so the module's HSM has no copy of it: "
+                    "rotate the domain key to copy it"
+                )
             opened = device.unwrap(wrapped[self._module], metadata.key_id)
             device.retry(opened.ensure_open)
         except (FormatError, SealError) as error:
@@ -117,5 +126,5 @@ class HsmKeys:
 
     def _require_device(self) -> Hsm:
         if self._device is None:
-            raise DeviceUnavailable("the module has no device with domain keys")
+            raise DeviceUnavailable("this security module does not keep its domain keys in an HSM")
         return self._device

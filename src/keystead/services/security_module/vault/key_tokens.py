@@ -31,14 +31,14 @@ class TokenSealer:
         self._class = sealed_class
 
     def seal(self, metadata: KeyMetadata, version: int, content: Buffer) -> KeyTokenChange:
-        """Encrypt this content under the newest domain key, as the key token of a version."""
+        """Encrypt ``content`` under the newest domain key, for storage as one version of a KMS key."""
         domain_key, token = self._domain_keys.seal(
             self._class, content, build_key_token_associated_data(metadata, version)
         )
         return KeyTokenChange(version, domain_key, token)
 
     def open(self, key: VerifiedKeyRecord, version: int) -> Secret:
-        """Return the content of a version's token, which the caller wipes; raises RecordError."""
+        """Decrypt the stored content of one version of a KMS key; raises RecordError. The caller wipes the result."""
         try:
             return self._domain_keys.open(
                 self._class, key.get_token(version), build_key_token_associated_data(key.metadata, version)
@@ -53,9 +53,10 @@ class TokenSealer:
 
 
 def build_key_token_associated_data(metadata: KeyMetadata, version: int) -> bytes:
-    """Return the associated data of a version's key token.
+    """Return the associated data for encrypting the material of one version of a KMS key.
 
-    It stops the repository (T6) from moving key material to another account, region, key, version or usage (M9).
+    It stops an attacker with database access from moving key material to another account, region, key, version or usage
+    (mitigation M9 in the threat model).
     """
     return key_token.build_key_token_associated_data(
         metadata.account, metadata.region, metadata.key_id, version, metadata.usage

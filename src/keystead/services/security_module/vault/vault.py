@@ -2,7 +2,7 @@
 
 Keys are stored outside the module as key tokens, sealed under a domain key and bound to their account, region, key id,
 version and usage. To use a key, the vault opens its token, prepares the key for the cipher, and wipes the raw material.
-Prepared keys are cached for the current frame only: ``discard_prepared_keys`` runs after every message. The only cache
+Prepared keys are cached for the current frame only: ``discard_cached_plaintext_keys`` runs after every message. The only cache
 that lasts longer has parsed tokens, which are still encrypted.
 
 A symmetric key never encrypts data directly. Each ciphertext has a random nonce, from which its own message key is
@@ -111,9 +111,10 @@ class SuspendedKeyTokenSealer:
         return self._outer_layer.seal(metadata, version, nonce + sealed)
 
     def open(self, key: VerifiedKeyRecord, version: int, lock_key: PreparedKey) -> Secret:
-        """Return the material of a version, which the caller wipes.
+        """Decrypt the material of one version of a suspended key. The caller wipes the result.
 
-        Raises SealError if ``lock_key`` is not the owner's key, and RecordError if the outer layer does not open.
+        The material is encrypted under the owner's key and then under the domain key. Raises RecordError if decryption
+        with the domain key fails, and SealError if ``lock_key`` is not the owner's key.
         """
         with self._outer_layer.open(key, version) as content:
             locked = bytes(content.view)
@@ -126,14 +127,17 @@ class SuspendedKeyTokenSealer:
         )
 
     def rewrap(self, key: VerifiedKeyRecord, version: int) -> KeyTokenChange:
-        """Re-encrypt only the token's outer layer under the newest domain key; raises RecordError."""
+        """Re-encrypt a suspended key's material under the newest domain key; raises RecordError.
+
+        The inner encryption under the owner's key is not touched.
+        """
         return self._outer_layer.rewrap(key, version)
 
 
 class DomainVault:
     """Implements ``Vault`` for operations. Owned by the event loop.
 
-    Holds prepared keys until ``discard_prepared_keys``, which is called after every message.
+    Holds prepared keys until ``discard_cached_plaintext_keys``, which is called after every message.
     """
 
     def __init__(
@@ -168,7 +172,10 @@ class DomainVault:
 
     @property
     def handover(self) -> HandoverTokenSealer:
-        """The component that suspends keys by giving their encrypted material to their owners."""
+        """The component that hands a key's encrypted material over to its owner.
+
+        The key is unusable until the owner returns that material.
+        """
         return self._handover
 
     def clear_caches(self) -> None:
@@ -221,7 +228,8 @@ class DomainVault:
     def reuse_derived_keys(self) -> Iterator[None]:
         """Within the ``with`` block, derive one encryption key per key version instead of one per ciphertext.
 
-        Batch operations use this. It has no effect while the format level does not allow such ciphertexts.
+        Batch operations use this. The ciphertexts then have a newer format, so this has no effect until the upgrade
+        that allows that format is finished.
         """
         self._series = {} if self.permitted_level.allows(_MIN_FORMAT_LEVEL_FOR_BATCH_BLOBS) else None
         try:
@@ -252,7 +260,7 @@ class DomainVault:
         return fresh
 
     def generate_key_token(self, metadata: KeyMetadata, version: int) -> vault.NewKeyToken:
-        """Generate the material of a key version, and return its key token."""
+        """Generate the material of a key version, and return it encrypted under the domain key."""
         if metadata.is_in_domain_hsms:
             return self._hsm_keys.generate(metadata, version)
         with self._generate_material(metadata.spec) as secret:
@@ -286,9 +294,9 @@ class DomainVault:
             return vault.ImportToken(claims, taken)
 
     def unwrap(self, metadata: KeyMetadata, token: vault.ImportToken, wrapped: bytes) -> vault.PlaintextMaterial:
-        """Return imported material.
+        """Unwrap key material that a customer imports, and return it in plaintext.
 
-        Raises SealError if it does not decrypt, FormatError if it is not of the key's spec.
+        Raises SealError if it cannot be decrypted, and FormatError if it does not match the key spec.
         """
         claims = token.claims
         unwrapped = unwrap_imported_material(claims.spec, token.private_key.view, claims.algorithm, wrapped)
@@ -366,7 +374,10 @@ class DomainVault:
         return self._get_private_key(key).decapsulate(encapsulated)
 
     def require_format_level(self, level: int) -> None:
-        """Raise NeedsHigherLevel or NotReady unless records of this format level may be written."""
+        """Check that the installation has been upgraded far enough to write data formats of this ``level``.
+
+        Raises NeedsHigherLevel if it has not, and NotReady if the module does not know the permitted level yet.
+        """
         self.permitted_level.require(level)
 
     def seal_metadata(self, written: bytes) -> vault.SealedKeyMetadata:
@@ -513,7 +524,7 @@ class DomainVault:
     def _open_and_prepare_key(
         self, key: VerifiedKeyRecord, version: int, cache_key: tuple[bytes, bytes]
     ) -> PreparedKey:
-        """Open a key token and prepare its key.
+        """Decrypt a key version's material, and return it as an HMAC state for deriving encryption keys.
 
         The raw material passes through one reused buffer, which is wiped here.
         """
