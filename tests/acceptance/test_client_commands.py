@@ -173,11 +173,11 @@ def test_a_key_is_suspended_with_a_key_pair_and_reinstated(shell: Shell, client,
     Path("owner").write_bytes(owner.private_bytes(pem, pkcs8, serialization.BestAvailableEncryption(b"words")))
     Path("other").write_bytes(other.private_bytes(pem, pkcs8, serialization.NoEncryption()))
     suspend, reinstate = ("key", "suspend", name, "--yes", "--public-key"), ("key", "reinstate", name, "--private-key")
-    assert "not a public key" in shell.run(*suspend, "owner", status=ExitStatus.REFUSED)
+    assert "does not contain a public key" in shell.run(*suspend, "owner", status=ExitStatus.REFUSED)
     assert f"key allow {name} suspend" in shell.run(*suspend, "public", status=ExitStatus.REFUSED)
     shell.run("key", "allow", name, "suspend")
     shell.run(*suspend, "public")
-    assert "another key pair" in shell.run(*reinstate, "other", status=ExitStatus.REFUSED)
+    assert "does not match the public key" in shell.run(*reinstate, "other", status=ExitStatus.REFUSED)
     monkeypatch.setattr(key_changes, "getpass", lambda _: "words")
     shell.run(*reinstate, "owner")
     assert get_metadata(client, name)["KeyState"] == "Enabled"

@@ -23,7 +23,7 @@ def test_the_owner_unwraps_the_key(spec: str) -> None:
 def test_another_private_key_has_its_own_error() -> None:
     """It is compared with the owner's public key before it is used."""
     _, lock = generate_suspension_key(public_key("bob"), SystemRandomness())
-    with pytest.raises(FormatError, match="does not belong"):
+    with pytest.raises(FormatError, match="not the private key of the owner"):
         unwrap_suspension_key(private_key("bob"), lock, validate_suspension_public_key(public_key("alice")))
     with pytest.raises(SealError):
         unwrap_suspension_key(private_key("alice"), lock, validate_suspension_public_key(public_key("alice")))

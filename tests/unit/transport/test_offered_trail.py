@@ -174,7 +174,7 @@ def test_the_newest_part_is_never_removed(module: ArchivedModule) -> None:
         Asking(module)(removal(module, part))
     module.wait()
     assert status(module) == (4, 4, False)
-    with pytest.raises(NotArchived, match="a restart needs it"):
+    with pytest.raises(NotArchived, match="needs it to restart"):
         Asking(module)(removal(module, 4))
 
 

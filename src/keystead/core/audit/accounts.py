@@ -32,7 +32,7 @@ PRINCIPAL_ID_CONDITION_KEY: Final = "aws:userid"
 _MAX_ACCOUNT_RECORDS_BYTES: Final = 1024 * 1024
 """An account's records are split above this size, so that each piece fits into a lookup response."""
 _ACCOUNT_CHAIN_END_BYTES: Final = 60
-"""Approximate size of one account's entry in an CheckpointBlock."""
+"""Approximate size of one account's entry in a CheckpointBlock."""
 
 
 class AccountHashChainTracker:

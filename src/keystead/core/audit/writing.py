@@ -261,7 +261,10 @@ class AuditTrail:
 
 
 class MultiProcessAuditTrail(AuditTrail):
-    """An audit trail that several processes write. A writer must hold their shared lock and call ``sync_with_other_processes`` first."""
+    """An audit trail that several processes write.
+
+    A writer must hold their shared lock and call ``sync_with_other_processes`` first.
+    """
 
     def _resume(self) -> None:
         """Reset this object to the state of an empty audit trail.

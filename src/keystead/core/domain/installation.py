@@ -48,7 +48,8 @@ def decide_submission(
     ``predecessor`` is that hash, as the token states it. ``installed`` is the token that every member has,
     ``in_flight`` is the accepted token that is being installed, and ``reported`` lists the tokens that modules report
     as installed. A token in ``reported`` can still be accepted, because a coordinator that was restored from a backup
-    may not know it yet. An accepted token must then pass ``succession.verify_next_domain_token``, which modules also call.
+    may not know it yet. An accepted token must then pass ``succession.verify_next_domain_token``, which modules also
+    call.
     """
     if requested in {in_flight, installed}:
         return SubmissionDecision.ALREADY_ACCEPTED

@@ -4,9 +4,9 @@ A member that has promised to install a token accepts no other successor, so a t
 would block all further changes. A quorum can therefore abandon the token. That is safe only if no module has installed
 it or ever will, because the domain would otherwise fork.
 
-Each module confirms this for itself by signing an ``ConsentToAbandonDomainToken`` (a *release* in the specification), and
-``is_domain_token_abandoned`` decides when there are enough of them. An ``ConfirmationOfInstalledDomainToken`` proves the opposite: a module has
-installed the token, so the others must install it too.
+Each module confirms this for itself by signing a ``ConsentToAbandonDomainToken`` (a *release* in the specification),
+and ``is_domain_token_abandoned`` decides when there are enough of them. A ``ConfirmationOfInstalledDomainToken`` proves
+the opposite: a module has installed the token, so the others must install it too.
 """
 
 from collections.abc import Iterable

@@ -221,7 +221,7 @@ def test_an_attestation_covers_keys_up_to_its_version(parties: Parties) -> None:
     change(parties, AddMember(msgspec.structs.replace(member("module-2"), sealing=fresh_key())))
     change(parties, RemoveMember(module("module-2").id))
     assert fates(parties, "module-2") == [SealingKeyStatus.DESTROYED, SealingKeyStatus.OUTSTANDING]
-    with pytest.raises(StateMismatch, match="destruction is still unconfirmed"):
+    with pytest.raises(StateMismatch, match="nothing to record"):
         change(parties, word)
 
 
@@ -239,7 +239,7 @@ def test_an_attestation_covers_only_the_modules_own_keys(parties: Parties) -> No
 def test_a_module_rejoins_only_with_a_new_sealing_key(parties: Parties) -> None:
     """Backups may contain the old one."""
     change(parties, RemoveMember(module("module-2").id))
-    with pytest.raises(StateMismatch, match="used before"):
+    with pytest.raises(StateMismatch, match="already used"):
         change(parties, AddMember(member("module-2")))
     change(parties, AddMember(msgspec.structs.replace(member("module-2"), sealing=fresh_key())))
 
@@ -286,7 +286,7 @@ WRONG: dict[str, tuple[str, Callable[[Parties], DomainChange]]] = {
         lambda one: DropDomainKey(one.state.newest_key_id, offers_of(one, *NAMES), ()),
     ),
     "a drop without a member's offer": (
-        "has not proposed a new sealing key",
+        "must supply a new public key",
         lambda one: DropDomainKey(old_key(one), offers_of(one, *NAMES[:2]), ()),
     ),
     "a drop with offers out of order": (
@@ -317,42 +317,42 @@ WRONG: dict[str, tuple[str, Callable[[Parties], DomainChange]]] = {
     ),
     "parking half": ("majority", half_parked),
     "an offer for another predecessor": (
-        "another state",
+        "domain version",
         lambda one: RenewSealingKey(offer_of(one, NAMES[0], predecessor=bytes(32))),
     ),
     "an offer for another domain": (
-        "another state",
+        "domain version",
         lambda one: RenewSealingKey(offer_of(one, NAMES[0], domain=bytes(32))),
     ),
     "an offer for the drop of a key": (
-        "another state or change",
+        "different change request or domain version",
         lambda one: RenewSealingKey(offer_of(one, NAMES[0], dropping=old_key(one))),
     ),
     "an offer for another drop": (
-        "another state or change",
+        "different change request or domain version",
         lambda one: DropDomainKey(
             old_key(one), (*offers_of(one, *NAMES)[:2], offer_of(one, NAMES[2], dropping=bytes(16))), ()
         ),
     ),
     "an offer of who is no member": ("not (from )?a member", lambda one: RenewSealingKey(offer_of(one, "module-4"))),
     "an offer of the key that is there": (
-        "used before",
+        "already used",
         lambda one: RenewSealingKey(offer_of(one, NAMES[0], sealing=member(NAMES[0]).sealing)),
     ),
     "an offer of another member's key": (
-        "used before",
+        "already used",
         lambda one: RenewSealingKey(offer_of(one, NAMES[0], sealing=member(NAMES[1]).sealing)),
     ),
-    "abandoning as a token": ("produces no token", lambda _: AbandonToken(bytes(32), ())),
+    "abandoning as a token": ("does not change the domain", lambda _: AbandonToken(bytes(32), ())),
     "discarding as a token": (
-        "produces no token",
+        "does not change the domain",
         lambda _: DiscardDamagedKeys(
             (DamagedKey("arn:aws:kms:eu-west-1:111122223333:key/11111111-1111-8111-8111-111111111111", ()),)
         ),
     ),
-    "a recovery with the members that are there": ("unchanged", lambda one: RecoverDomain(one.state.members)),
+    "a recovery with the members that are there": ("differ from", lambda one: RecoverDomain(one.state.members)),
     "a recovery with members out of order": (
-        "unsorted",
+        "must be sorted",
         lambda _: RecoverDomain(in_order(member(NAMES[0]), member(NAMES[1]))[::-1]),
     ),
     "a recovery without anybody who has the keys": (
@@ -372,7 +372,7 @@ WRONG: dict[str, tuple[str, Callable[[Parties], DomainChange]]] = {
         lambda _: RecoverDomain((msgspec.structs.replace(member(NAMES[0]), slot=RootSecretStorageKind.MEMORY),)),
     ),
     "an attestation of nothing outstanding": (
-        "destruction is still unconfirmed",
+        "nothing to record",
         lambda one: _attested(one, "module-1"),
     ),
     "an attestation of a version to come": ("future version", lambda one: _attested(one, "module-1", 99)),

@@ -71,15 +71,18 @@ def test_an_operator_in_every_quorum_is_indispensable(rule: Rule, needed: set[Op
 
 
 REFUSED: dict[str, tuple[Rule, str]] = {
-    "more signatures than operators": (OperatorThreshold(3, (A, B)), "more operators than it names"),
-    "nobody": (OperatorThreshold(1, ()), "more operators than it names"),
-    "an operator twice": (OperatorThreshold(1, (A, A)), "twice"),
-    "operators out of order": (OperatorThreshold(1, (B, A)), "unsorted"),
+    "more signatures than operators": (OperatorThreshold(3, (A, B)), "as many operators as it requires"),
+    "nobody": (OperatorThreshold(1, ()), "as many operators as it requires"),
+    "an operator twice": (OperatorThreshold(1, (A, A)), "without duplicates"),
+    "operators out of order": (OperatorThreshold(1, (B, A)), "sorted by ID"),
     "a stranger": (OperatorThreshold(1, (A, STRANGER)), "lacks the 'govern' permission"),
-    "more parts than there are": (RuleThreshold(2, (OperatorThreshold(1, (A,)),)), "more groups than it has"),
+    "more parts than there are": (
+        RuleThreshold(2, (OperatorThreshold(1, (A,)),)),
+        "2 groups of operators, but lists only 1",
+    ),
     "a part that cannot be met": (
         RuleThreshold(1, (OperatorThreshold(2, (A,)), OperatorThreshold(1, (B,)))),
-        "more operators than it names",
+        "as many operators as it requires",
     ),
     "somebody in two parts": (
         RuleThreshold(2, (OperatorThreshold(1, (A, B)), OperatorThreshold(1, (A, C)))),
@@ -117,21 +120,21 @@ def test_routine_kinds_can_have_their_own_rule() -> None:
 )
 def test_the_constitutional_rule_is_never_the_weaker_one(rule: Rule) -> None:
     """Each of its quorums must satisfy every routine rule."""
-    with pytest.raises(UnsatisfiableRule, match="weaker"):
+    with pytest.raises(UnsatisfiableRule, match="stricter than the default"):
         check_rules(routine(RequestKind.ADD_DOMAIN_KEY, rule), frozenset(EVERYONE))
 
 
 @pytest.mark.parametrize("kind", sorted(set(RequestKind) - KEY_ROTATION_REQUEST_KINDS))
 def test_constitutional_kinds_cannot_have_their_own_rule(kind: RequestKind) -> None:
     """These are changes of members, operators and rules, drops, abandonment and recovery."""
-    with pytest.raises(UnsatisfiableRule, match="routine"):
+    with pytest.raises(UnsatisfiableRule, match="their own quorum rule"):
         check_rules(routine(kind, OperatorThreshold(1, (A,))), frozenset(EVERYONE))
 
 
 def test_a_kind_has_one_rule() -> None:
     """Two rules for the same kind are refused."""
     one = KeyRotationQuorumRule(RequestKind.ADD_DOMAIN_KEY, OperatorThreshold(1, (A,)))
-    with pytest.raises(UnsatisfiableRule, match="routine"):
+    with pytest.raises(UnsatisfiableRule, match="their own quorum rule"):
         check_rules(QuorumRules(OFFICERS_AND_AUDITOR, (one, one)), frozenset(EVERYONE))
 
 

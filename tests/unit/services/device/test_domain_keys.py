@@ -170,7 +170,7 @@ def test_a_module_that_was_taken_over_cannot_export_domain_keys(domain: DeviceDo
     )
     answer = host.call(messages.Propose(domain.approved(RenewSealingKey(OFFERS.encode(offer)))))
     assert isinstance(answer, messages.ErrorResponse)
-    assert "must keep the RSA key of the member's HSM" in answer.detail
+    assert "must not change the RSA key of its HSM" in answer.detail
 
 
 def test_the_root_secret_is_not_wrapped(domain: DeviceDomain) -> None:

@@ -4,12 +4,12 @@ A module follows a single chain of tokens, starting at the genesis that its conf
 the tokens but is not trusted. A change of the domain takes these steps:
 
 1. ``build_next_token``: one member turns a change request that a quorum has signed into the next token.
-2. ``promise_to_install_domain_token``: each required member verifies the token, and durably promises to install no other token of
-   that version.
+2. ``promise_to_install_domain_token``: each required member verifies the token, and durably promises to install no
+   other token of that version.
 3. ``install_token``: each module installs the token once it sees all required promises. Two tokens of the same version
    cannot both collect these, so the chain cannot fork.
-4. ``share_domain_keys_with_new_member`` and ``receive_domain_keys_from_member``: a new member gets the domain keys only now, from a member that has
-   them. A token that is never installed therefore gives it nothing.
+4. ``share_domain_keys_with_new_member`` and ``receive_domain_keys_from_member``: a new member gets the domain keys
+   only now, from a member that has them. A token that is never installed therefore gives it nothing.
 
 If a promised token cannot be installed, a quorum can abandon it. The members then confirm that they will not install it
 (``consent_to_abandon_domain_token``).

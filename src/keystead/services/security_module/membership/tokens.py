@@ -179,8 +179,8 @@ def issue_token(
     """Build the domain token for an approved change request, without installing it.
 
     The new token is verified like a received one. Raises NotExportable if this module cannot give the domain keys to
-    every recipient, and DeviceUnavailable. Errors of ``succession.verify_request`` and ``succession.verify_next_domain_token``
-    pass through.
+    every recipient, and DeviceUnavailable. Errors of ``succession.verify_request`` and
+    ``succession.verify_next_domain_token`` pass through.
     """
     approved = change_request.APPROVED_REQUEST_CODEC.decode(encoded_request)
     # The quorum check stops a caller from having the domain keys sealed to a member of their own choice.

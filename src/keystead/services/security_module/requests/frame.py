@@ -8,8 +8,8 @@ of ``stages``:
 1. ``verify_request_authentication`` checks that an authentication service vouches for exactly this request body.
 2. ``decode_authenticated_request`` parses and validates the body.
 3. ``load_keys`` decrypts the key records, and rejects outdated ones, and those with new material that is not confirmed.
-4. ``authorize_and_execute_request`` checks that these are the keys that the request names, evaluates policies and key states, and runs
-   the operation.
+4. ``authorize_and_execute_request`` checks that these are the keys that the request names, evaluates policies and key
+   states, and runs the operation.
 
 A request that fails in one stage gets its error as its outcome and skips the remaining stages. It does not affect the
 other requests. The outcomes are written to the audit trail before any of them leaves the module.

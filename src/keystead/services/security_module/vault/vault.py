@@ -2,8 +2,8 @@
 
 Keys are stored outside the module as key tokens, sealed under a domain key and bound to their account, region, key id,
 version and usage. To use a key, the vault opens its token, prepares the key for the cipher, and wipes the raw material.
-Prepared keys are cached for the current frame only: ``discard_cached_plaintext_keys`` runs after every message. The only cache
-that lasts longer has parsed tokens, which are still encrypted.
+Prepared keys are cached for the current frame only: ``discard_cached_plaintext_keys`` runs after every message. The
+only cache that lasts longer has parsed tokens, which are still encrypted.
 
 A symmetric key never encrypts data directly. Each ciphertext has a random nonce, from which its own message key is
 derived (M10). The ciphertexts of a batch form a *series*: they share one message key and are numbered.

@@ -104,7 +104,7 @@ def test_enable_key_does_not_reinstate_a_key(service: SimulatedService, key_id: 
 @pytest.mark.parametrize(
     ("private", "what"),
     [
-        (private_key("bob"), "the private key does not belong to the key's owner"),
+        (private_key("bob"), "not the private key of the owner who suspended the KMS key"),
         (private_key("alice", "RSA_4096"), "a private key of a different key spec"),
         (private_key()[:-1], "not a private key"),
         (b"-----BEGIN PRIVATE KEY-----", NO_PRIVATE_KEY),
