@@ -243,7 +243,7 @@ def test_signatures_that_earlier_versions_do_not_verify_wait_for_the_level(tmp_p
         assert isinstance(made, messages.DomainTokenResponse), made
         submission = sign_install_token_request(made.token, domain.operators["officer"].id, domain.keys["officer"])
         for request in (submission, AbandonInstallationRequest(unusual)):
-            with pytest.raises(NeedsHigherLevel, match="SHA-256"):
+            with pytest.raises(NeedsHigherLevel, match="Finish the upgrade first"):
                 await upgrade.levels.require_format_level_for_request(request)
         await upgrade.levels.require_format_level_for_request(upgrade.world.request())
         with pytest.raises(FormatError):
