@@ -16,6 +16,7 @@ from keystead.core.operations.access.aliases import build_alias_exists_error
 from keystead.core.operations.operation import Operation
 from keystead.core.operations.quotas import build_throttling_error
 from keystead.core.ports import Randomness
+from keystead.core.protocols.aws_json import extension
 from keystead.core.protocols.aws_json.rendering import INTERNAL_ERROR_STATUS, get_error_status
 from keystead.core.protocols.module_session import work
 from keystead.core.protocols.module_session.work import (
@@ -51,6 +52,10 @@ The write can hang because the primary is down, or is waiting for a standby that
 """
 ACCESS_REVOKING_OPERATIONS: Final = frozenset({"DisableKey", "RetireGrant", "RevokeGrant"})
 """Operations that only remove access, and are therefore allowed even after the database has lost changes."""
+_ENCRYPTING_WRITE_OPERATIONS: Final = frozenset(
+    {extension.ENCRYPT_OPERATION, extension.REKEY_OPERATION, extension.REKEY_BATCH_OPERATION}
+)
+"""Operations that may change a key, but usually only encrypt. The modules check that their key material is durable."""
 _CONFLICT_DELAY_STEP_SECONDS: Final = 0.004
 """Each conflicting attempt adds this much to the maximum delay before the next one."""
 
@@ -179,7 +184,10 @@ class RequestExecutor:
             if outcome.key_store_request:
                 outcome = await self._modules.relay_until_done(located.item, voucher, outcome)
             if outcome.change is None:
-                is_done = _is_outcome_final(outcome, located)
+                is_done = _is_outcome_final(outcome, located) and (
+                    not _reports_change_as_done(admitted.operation, outcome)
+                    or await self._are_records_durable(admitted, located)
+                )
             else:
                 is_done = await self._write(admitted, outcome.change)
             if is_done:
@@ -191,6 +199,11 @@ class RequestExecutor:
         raise errors.ServiceError(
             "ThrottlingException", "Too many concurrent requests are changing this key or creating keys."
         )
+
+    async def _are_records_durable(self, admitted: AdmittedRequest, located: RequestWithKeyRecords) -> bool:
+        """Wait until the request's keys are durable, and return whether they are still the ones in ``located``."""
+        await ensure_task()
+        return not located.item.keys or (await self._records.locate(admitted, durable=True)).item == located.item
 
     async def _confirm_material(self, admitted: AdmittedRequest) -> RequestWithKeyRecords:
         """Read the request's keys again once they are durable, and report that to the modules."""
@@ -306,6 +319,14 @@ class RequestExecutor:
 def _build_item_for_remaining_entries(located: RequestWithKeyRecords, done: int) -> WorkItem:
     """Return the request to send to a module, without the first ``done`` entries if it is a batch."""
     return resume_batch(located.item, done) if done else located.item
+
+
+def _reports_change_as_done(operation: Operation, outcome: WorkItemResult) -> bool:
+    """Whether an outcome that writes nothing still acknowledges a change, as for a retry that finds the change stored.
+
+    The first attempt's commit may have failed, so that a failover can still discard the change.
+    """
+    return operation.mutates and not outcome.code and operation.name not in _ENCRYPTING_WRITE_OPERATIONS
 
 
 def _is_outcome_final(outcome: WorkItemResult, located: RequestWithKeyRecords) -> bool:

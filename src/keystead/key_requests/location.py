@@ -90,7 +90,7 @@ class RecordLocator:
             )
         if not isinstance(lookup, RequiredKeysLookup):
             return _build_located_request(
-                admitted, *await self._read_page(lookup, admitted.authenticated.proof), fresh=True
+                admitted, *await self._read_page(lookup, admitted.authenticated.proof, durable=durable), fresh=True
             )
         in_order = lookup.list_callers_keys_first(admitted.authenticated.account)
         records = {
@@ -133,13 +133,16 @@ class RecordLocator:
         self,
         page: OptionalKeyLookup | KeysPage | SearchPage | lookups.AliasesPage | lookups.RetirableGrantsPage,
         proof: bytes,
+        *,
+        durable: bool,
     ) -> tuple[tuple[KeyRecord, ...], tuple[str, ...]]:
         """Read a page plus one extra record, so that the module can tell whether another page follows."""
         reader = self._reader
         match page:
             case OptionalKeyLookup(reference):
                 key_id = await self._resolve_key_id(reference)
-                record = None if key_id is None else await reader.get_record(key_id, _get_owner(reference))
+                read = self._cache.read_durable_record if durable else reader.get_record
+                record = None if key_id is None else await read(key_id, _get_owner(reference))
                 return () if record is None else (KeyRecord(record.head, {}, record.attachments),), ()
             case lookups.KmipObjectsPage():
                 found = await reader.list_kmip_objects(

@@ -7,7 +7,9 @@ cached, because another front end may create them.
 Any request that may be served from the cache may also be served from a database standby while there is no primary.
 """
 
+import asyncio
 from collections import OrderedDict
+from functools import partial
 from typing import Final, Generic, TypeVar
 
 from keystead.core.keys.record import KeyOwner, KeyRecord, KeyTransaction
@@ -26,6 +28,8 @@ CACHE_TTL_SECONDS: Final = 1.0
 """A change made by a front end on another host may go unnoticed for this long."""
 MAX_CACHE_ENTRIES: Final = 8192
 """Applies separately to key records and to aliases."""
+DURABLE_READ_TIMEOUT_SECONDS: Final = 5.0
+"""A durable read waits for a commit, which blocks while the database has no synchronous standby."""
 
 
 class RecordsCache:
@@ -45,6 +49,8 @@ class RecordsCache:
         self._stamps = stamps
         self._records: _TtlCache[KeyId, tuple[KeyOwner | None, KeyRecord]] = _TtlCache()
         self._aliases: _TtlCache[AliasReference, KeyId] = _TtlCache()
+        self._durable_reads: dict[tuple[KeyId, KeyOwner | None], asyncio.Task[KeyRecord | None]] = {}
+        """The durable reads in progress."""
 
     def get_cached_record(self, key_id: KeyId, owner: KeyOwner | None = None) -> KeyRecord | None:
         """Return the cached record, or None if there is none or it was read for a different owner."""
@@ -68,9 +74,30 @@ class RecordsCache:
         return record
 
     async def read_durable_record(self, key_id: KeyId, owner: KeyOwner | None = None) -> KeyRecord | None:
-        """Read a record once a failover can no longer discard it, and cache it. This needs a primary."""
+        """Read a record once a failover can no longer discard it, and cache it; raises RepositoryUnavailable.
+
+        Concurrent requests for one key share a read, so that they do not take all database connections while commits
+        are blocked.
+        """
         if self.standbys is not None and self.standbys.are_in_use():
             raise RepositoryUnavailable("the database has no primary, so new key material cannot be confirmed")
+        reading = self._durable_reads.get((key_id, owner))
+        if reading is None or reading.done():
+            reading = self._durable_reads[key_id, owner] = asyncio.create_task(self._read_durably(key_id, owner))
+            reading.add_done_callback(partial(self._discard_durable_read, key_id, owner))
+        if not (await asyncio.wait((reading,), timeout=DURABLE_READ_TIMEOUT_SECONDS))[0]:
+            raise RepositoryUnavailable("timed out waiting for the database to replicate a key")
+        return reading.result()
+
+    def _discard_durable_read(
+        self, key_id: KeyId, owner: KeyOwner | None, read: asyncio.Task[KeyRecord | None]
+    ) -> None:
+        if self._durable_reads.get((key_id, owner)) is read:
+            del self._durable_reads[key_id, owner]
+        if not read.cancelled():
+            read.exception()  # if all requests have timed out, asyncio would log that nobody retrieved it
+
+    async def _read_durably(self, key_id: KeyId, owner: KeyOwner | None) -> KeyRecord | None:
         now, stamp = self._clock.monotonic(), self._stamps.get_stamp(key_id)
         record = await self._reader.get_durable_record(key_id, owner)
         if record is not None:

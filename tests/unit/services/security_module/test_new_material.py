@@ -3,6 +3,7 @@
 import json
 
 import pytest
+from msgspec.structs import replace
 
 from keystead.core.format_level import NONCE_RANDOM_BYTES, build_nonce_with_level
 from keystead.core.protocols.module_session.work import UNCONFIRMED_MATERIAL_CODE
@@ -84,3 +85,13 @@ def test_the_oldest_confirmation_is_evicted(front_end, monkeypatch):
     monkeypatch.setattr(new_material, "MAX_CONFIRMED_KEYS", 2)
     keys = [create_confirmed_key(front_end) for _ in range(3)]
     assert [try_encrypt(front_end, key) for key in keys] == [UNCONFIRMED_MATERIAL_CODE, "", ""]
+
+
+def test_a_new_public_key_is_returned_only_after_its_confirmation(front_end):
+    """Clients encrypt to it without asking the service again."""
+    key = front_end.create(KeySpec="ECC_NIST_P256", KeyUsage="KEY_AGREEMENT")
+    record, body = replace(front_end.records[key], tokens={}), json.dumps({"KeyId": key}).encode()
+    assert front_end.single("GetPublicKey", body, record).code == UNCONFIRMED_MATERIAL_CODE
+    assert front_end.single("DescribeKey", body, record).code == ""
+    front_end.show(record.head)
+    assert front_end.single("GetPublicKey", body, record).code == ""

@@ -10,6 +10,7 @@ from typing import Final
 
 from keystead.core.keys.metadata import KeyMetadata
 from keystead.core.keys.record import VerifiedKeyRecord
+from keystead.core.protocols.aws_json.extension import DECRYPT_BATCH_OPERATION
 from keystead.identifiers import KeyId
 
 UNCOMMITTED_CHANGE_WINDOW_MS: Final = 15 * 60_000
@@ -19,6 +20,10 @@ A primary that is cut off from its standbys shows such changes until it is demot
 """
 MAX_CONFIRMED_KEYS: Final = 16_384
 """Beyond this number of keys, the oldest confirmation is evicted. A front end then has to repeat it."""
+_DECRYPT_AND_VERIFY_OPERATIONS: Final = frozenset(
+    {"Decapsulate", "Decrypt", DECRYPT_BATCH_OPERATION, "Verify", "VerifyMac"}
+)
+"""Their results stay valid if the key material is lost, so they may use material that is not confirmed yet."""
 
 
 class NewMaterialGuard:
@@ -40,13 +45,14 @@ class NewMaterialGuard:
             if len(self._confirmed) > MAX_CONFIRMED_KEYS:
                 self._confirmed.popitem(last=False)
 
-    def needs_confirmation(self, key: VerifiedKeyRecord, now: int) -> bool:
-        """Whether a request that came with this key record could use material that a failover may still discard."""
+    def needs_confirmation(self, operation: str, key: VerifiedKeyRecord, now: int) -> bool:
+        """Whether the result of an operation on this key could depend on material that a failover may still discard."""
         metadata = key.metadata
-        if not _has_new_material(metadata, now):
+        if not _has_new_material(metadata, now) or operation in _DECRYPT_AND_VERIFY_OPERATIONS:
             return False
         newest = metadata.versions[-1]
-        return newest.number in key.tokens and self._confirmed.get(metadata.key_id) != newest.material_id
+        uses_material = newest.number in key.tokens or operation == "GetPublicKey"
+        return uses_material and self._confirmed.get(metadata.key_id) != newest.material_id
 
 
 def _has_new_material(metadata: KeyMetadata, now: int) -> bool:

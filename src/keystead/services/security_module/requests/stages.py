@@ -27,7 +27,7 @@ from keystead.core.operations.operation import Operation, perform_operation
 from keystead.core.operations.recipients import RecipientVerifier
 from keystead.core.operations.table import find_operation
 from keystead.core.protocols.aws_json.decoding import decode_request
-from keystead.core.protocols.aws_json.extension import BATCH_OPERATIONS, DECRYPT_BATCH_OPERATION
+from keystead.core.protocols.aws_json.extension import BATCH_OPERATIONS
 from keystead.core.protocols.aws_json.model import Shape
 from keystead.core.protocols.aws_json.rendering import encode_response_body
 from keystead.core.protocols.module_session.work import (
@@ -53,8 +53,6 @@ _ENCRYPTION_CONTEXT_FIELDS: Final = (
     "source_encryption_context",
     "destination_encryption_context",
 )
-_DECRYPT_AND_VERIFY_OPERATIONS: Final = frozenset({"Decrypt", DECRYPT_BATCH_OPERATION, "Verify", "VerifyMac"})
-"""Their results stay valid if the key material is lost, so they may use material that is not confirmed yet."""
 _MAX_RESPONSE_OVERHEAD_BYTES: Final = 2048
 """Upper bound on a response without its secrets and ciphertext, and on one item of a batch with its ciphertext."""
 _MAX_ENCODED_CIPHERTEXT_BYTES: Final = 8192 + 4
@@ -165,9 +163,9 @@ def load_keys(
         if error.code != OUTDATED_RECORDS_CODE or not _is_listing(decoded):
             raise
         keys = records.open_page(item.keys)
-    if material_guard is not None and decoded.operation.name not in _DECRYPT_AND_VERIFY_OPERATIONS:
+    if material_guard is not None:
         for key in keys:
-            if material_guard.needs_confirmation(key, now):
+            if material_guard.needs_confirmation(decoded.operation.name, key, now):
                 raise ServiceError(UNCONFIRMED_MATERIAL_CODE)
     return ItemWithKeys(
         decoded.claims,
