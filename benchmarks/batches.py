@@ -40,7 +40,7 @@ class Comparison:
 
     def plaintexts(self) -> list[list[str]]:
         """Return the items of each request."""
-        token = SystemRandomness().token
+        token = SystemRandomness().generate_bytes
         return [
             [b64encode(token(PLAINTEXT_BYTES)).decode() for _ in range(self.items)]
             for _ in range(self.distinct_requests)

@@ -16,7 +16,7 @@ import uvloop
 from benchmarks.report import Figure, Options
 from keystead.core.keys.record import KeyRecord
 from keystead.core.protocols.module_session.connection import ModuleSideConnection
-from keystead.core.protocols.module_session.frame import ConnectionIdentity, create_operator_endpoint
+from keystead.core.protocols.module_session.frame import ConnectionIdentity, create_client_endpoint
 from keystead.core.protocols.module_session.handshake import Session, create_hello
 from keystead.core.protocols.module_session.messages import Attach, Greeting, Negotiate
 from keystead.core.protocols.module_session.work import EncodedWorkItem, WorkItem, WorkItemResult
@@ -25,7 +25,7 @@ from keystead.primitives.digest import sha256
 from keystead.primitives.hpke import RecipientKey
 from keystead.primitives.randomness import SystemRandomness
 from keystead.transport.modules.module_pool import ModulePool
-from keystead.transport.replies import run_without_task
+from keystead.transport.replies import run_coroutine_inline
 from keystead.transport.unix import UnixNetwork
 from tests.simulators.session_modules import SessionDomain, SessionModule
 from tests.simulators.simulated_host import SeededRandomness
@@ -84,7 +84,7 @@ async def _submit_all(pool: ModulePool, concurrency: int, items: int) -> None:
             done.set_result(None)
 
     for _ in range(min(concurrency, items)):
-        run_without_task(submit_in_turn())
+        run_coroutine_inline(submit_in_turn())
     await done
 
 
@@ -112,11 +112,11 @@ async def _measure(domain: SessionDomain, address: str, module_time: Callable[[]
 def _negotiate_session(domain: SessionDomain, module: SessionModule, greeting: Greeting) -> Session:
     now = domain.clock.now()
     ephemeral = RecipientKey.generate(module.randomness)
-    nonce = module.randomness.token(16)
+    nonce = module.randomness.generate_bytes(16)
     identity = domain.identity
     offered = create_hello(identity.key, identity.operator, domain.domain, greeting, ephemeral, nonce, now)
     members = {member.id: member.ed25519 for member in domain.members}
-    return offered.verify_accept(module.negotiate(Negotiate(offered.hello), greeting).accept, members, now)
+    return offered.verify_response(module.negotiate(Negotiate(offered.hello), greeting).accept, members, now)
 
 
 def _measure_session_costs() -> list[Figure]:
@@ -129,10 +129,10 @@ def _measure_session_costs() -> list[Figure]:
     negotiated = time.process_time()
     connection = ModuleSideConnection(greeting)
     route = ConnectionIdentity.from_greeting(greeting, bytes(16))
-    sender = create_operator_endpoint(session.key.view, route).sender
+    sender = create_client_endpoint(session.key.view, route).sender
     attach = Attach(session.operator, session.operator_key_token, bytes(16))
     owner, key = module.opened(session.operator_key_token)
-    connection.attach(attach, owner, key, domain.clock.now())
+    connection.attach_session(attach, owner, key, domain.clock.now())
     frames = [sender.seal(bytes(1024)) for _ in range(FRAMES)]
     ready = time.process_time()
     for frame in frames:

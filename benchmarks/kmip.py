@@ -34,7 +34,7 @@ _CONNECTION_COUNTS: Final = (1, 16)
 _CREATING_CONNECTIONS: Final = 16
 _SETUP_QUOTA: Final = ("--request-quota", "KmipChanges=inf")
 """At the default quota, creating 100,000 objects would take 17 minutes."""
-_SUCCESS: Final = ttlv.encode(ttlv.enumeration(Tag.RESULT_STATUS, 0))
+_SUCCESS: Final = ttlv.encode(ttlv.build_enumeration_item(Tag.RESULT_STATUS, 0))
 
 
 class _Exchange(NamedTuple):

@@ -101,7 +101,7 @@ def create_key_with_long_policy(service: Service, *unconditionally: str) -> str:
 
 def make_encrypt_bodies(key_id: str, **members: object) -> list[dict[str, Any]]:
     """Return Encrypt requests of 64 random bytes each."""
-    token = SystemRandomness().token
+    token = SystemRandomness().generate_bytes
     return [
         {"KeyId": key_id, "Plaintext": b64encode(token(PLAINTEXT_BYTES)).decode()} | members
         for _ in range(DISTINCT_REQUESTS)

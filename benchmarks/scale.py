@@ -22,7 +22,7 @@ from keystead.core.operations.paging import encode_marker
 from keystead.identifiers import KeyId
 from keystead.persistence.engine import open_database_context
 from keystead.persistence.key_reader import SqlKeyReader
-from keystead.persistence.rewrapping import SqlRemainingKeysReader
+from keystead.persistence.rewrapping import SqlKeysToRewrapReader
 from keystead.services.coordinator.domain_key_rotation.rewrapping import KEYS_PER_LISTING
 from tests.acceptance.service import running_keystead
 from tests.postgresql import running_server
@@ -204,9 +204,7 @@ async def _read_keys_to_rewrap(installation: Installation) -> None:
     async with open_database_context(installation.repository) as database:
         ((_, _, domain_key),) = await database.fetch(_OWNER_QUERY)
         for place in map(KeyId, installation.places):
-            page = await SqlRemainingKeysReader(database).list_keys_under_domain_key(
-                domain_key, place, KEYS_PER_LISTING
-            )
+            page = await SqlKeysToRewrapReader(database).list_keys_under_domain_key(domain_key, place, KEYS_PER_LISTING)
             _require_full(page, KEYS_PER_LISTING)
 
 

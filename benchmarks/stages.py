@@ -34,7 +34,7 @@ from keystead.primitives.randomness import SystemRandomness
 from keystead.services.authentication.authenticator import Authenticator
 from keystead.services.authentication.credentials import CredentialStore
 from keystead.services.authentication.handover import IdentityStorePeerHandler
-from keystead.services.authentication.server import ClientConnection, ModuleSessionProofKeySource
+from keystead.services.authentication.server import CachingMacKeyProvider, ClientConnection
 from keystead.services.authentication.storage_requests import StorageAuthorizer
 from keystead.services.frontend.application import KmsApplication
 from keystead.services.frontend.health import HealthCheck
@@ -138,13 +138,13 @@ class Installation:
         storage = StorageAuthorizer(
             credentials,
             authenticator.signature_verifier,
-            lambda: credentials.store_without_identities.bucket_keys,
+            lambda: credentials.contents_without_identities.bucket_keys,
             [REGION],
             randomness,
         )
         front_end = domain.operators["front-end"].id, domain.keys["front-end"]
         handover = IdentityStorePeerHandler(credentials, lambda: domain.state, *front_end)
-        vouching = ModuleSessionProofKeySource({REGION: FixedDomain(domain.state, domain.session("voucher"))})
+        vouching = CachingMacKeyProvider({REGION: FixedDomain(domain.state, domain.session("voucher"))})
         self.processes = {
             "authentication": Process(
                 lambda: ClientConnection(

@@ -25,26 +25,26 @@ class Result(NamedTuple):
 def attribute(name, value, index=0):
     """Return an Attribute structure. A custom attribute's value is text."""
     if name not in RULE_BY_ATTRIBUTE_NAME:
-        return Attribute(name, ttlv.text(Tag.ATTRIBUTE_VALUE, value), index).to_item()
+        return Attribute(name, ttlv.build_text_item(Tag.ATTRIBUTE_VALUE, value), index).to_item()
     standard = build_name_attribute(value) if name == "Name" else Attribute.of(name, value)
     return Attribute(name, standard.value, index).to_item()
 
 
 def identify(identifier):
-    return ttlv.text(Tag.UNIQUE_IDENTIFIER, identifier)
+    return ttlv.build_text_item(Tag.UNIQUE_IDENTIFIER, identifier)
 
 
 def name_attributes(*names):
-    return [ttlv.text(Tag.ATTRIBUTE_NAME, name) for name in names]
+    return [ttlv.build_text_item(Tag.ATTRIBUTE_NAME, name) for name in names]
 
 
 def operation(number, *fields, item_id=None):
     """Return a batch item."""
-    return ttlv.structure(
+    return ttlv.build_structure_item(
         Tag.BATCH_ITEM,
-        ttlv.enumeration(Tag.OPERATION, number),
-        item_id and ttlv.byte_string(Tag.UNIQUE_BATCH_ITEM_ID, item_id),
-        ttlv.structure(Tag.REQUEST_PAYLOAD, *fields),
+        ttlv.build_enumeration_item(Tag.OPERATION, number),
+        item_id and ttlv.build_byte_string_item(Tag.UNIQUE_BATCH_ITEM_ID, item_id),
+        ttlv.build_structure_item(Tag.REQUEST_PAYLOAD, *fields),
     )
 
 
@@ -52,8 +52,8 @@ def create(*attributes, bits=256, algorithm=Algorithm.AES, item_id=None):
     key = attribute("Cryptographic Algorithm", algorithm), attribute("Cryptographic Length", bits)
     return operation(
         Operation.CREATE,
-        ttlv.enumeration(Tag.OBJECT_TYPE, ObjectType.SYMMETRIC_KEY),
-        ttlv.structure(Tag.TEMPLATE_ATTRIBUTE, *key, *attributes),
+        ttlv.build_enumeration_item(Tag.OBJECT_TYPE, ObjectType.SYMMETRIC_KEY),
+        ttlv.build_structure_item(Tag.TEMPLATE_ATTRIBUTE, *key, *attributes),
         item_id=item_id,
     )
 
@@ -62,34 +62,38 @@ def create_key_pair(*public_attributes, bits=2048):
     key = attribute("Cryptographic Algorithm", Algorithm.RSA), attribute("Cryptographic Length", bits)
     return operation(
         Operation.CREATE_KEY_PAIR,
-        ttlv.structure(Tag.COMMON_TEMPLATE_ATTRIBUTE, *key),
-        ttlv.structure(Tag.PUBLIC_KEY_TEMPLATE_ATTRIBUTE, *public_attributes),
+        ttlv.build_structure_item(Tag.COMMON_TEMPLATE_ATTRIBUTE, *key),
+        ttlv.build_structure_item(Tag.PUBLIC_KEY_TEMPLATE_ATTRIBUTE, *public_attributes),
     )
 
 
 def register(block, material, *attributes):
     return operation(
         Operation.REGISTER,
-        ttlv.enumeration(Tag.OBJECT_TYPE, block.object_type),
-        ttlv.structure(Tag.TEMPLATE_ATTRIBUTE, *attributes),
+        ttlv.build_enumeration_item(Tag.OBJECT_TYPE, block.object_type),
+        ttlv.build_structure_item(Tag.TEMPLATE_ATTRIBUTE, *attributes),
         block.to_item(material),
     )
 
 
 def revoke(*identifier, code=6):
-    reason = ttlv.structure(Tag.REVOCATION_REASON, ttlv.enumeration(Tag.REVOCATION_REASON_CODE, code))
+    reason = ttlv.build_structure_item(
+        Tag.REVOCATION_REASON, ttlv.build_enumeration_item(Tag.REVOCATION_REASON_CODE, code)
+    )
     return operation(Operation.REVOKE, *map(identify, identifier), reason)
 
 
 def cipher_parameters(mode, padding=None, *others):
-    method = padding and ttlv.enumeration(Tag.PADDING_METHOD, padding)
-    return ttlv.structure(Tag.CRYPTOGRAPHIC_PARAMETERS, ttlv.enumeration(Tag.BLOCK_CIPHER_MODE, mode), method, *others)
+    method = padding and ttlv.build_enumeration_item(Tag.PADDING_METHOD, padding)
+    return ttlv.build_structure_item(
+        Tag.CRYPTOGRAPHIC_PARAMETERS, ttlv.build_enumeration_item(Tag.BLOCK_CIPHER_MODE, mode), method, *others
+    )
 
 
 def encode_request(*items, version=V1_4, header=()):
-    count = ttlv.integer(Tag.BATCH_COUNT, len(items))
-    request_header = ttlv.structure(Tag.REQUEST_HEADER, version.to_item(), *header, count)
-    return ttlv.encode(ttlv.structure(Tag.REQUEST_MESSAGE, request_header, *items))
+    count = ttlv.build_integer_item(Tag.BATCH_COUNT, len(items))
+    request_header = ttlv.build_structure_item(Tag.REQUEST_HEADER, version.to_item(), *header, count)
+    return ttlv.encode(ttlv.build_structure_item(Tag.REQUEST_MESSAGE, request_header, *items))
 
 
 def decode_response(data):

@@ -100,7 +100,7 @@ _SIGNER_MISTAKES = {
         "services/authentication/authenticator.py", "if credential.public:  #", "if False:  #", _ASYMMETRIC
     ),
     "customers make data keys for objects": Mistake(
-        "services/security_module/requests/stages.py", "if claims.is_forwarded:", "if True:", _DATA_KEYS
+        "services/security_module/requests/stages.py", "if claims.is_made_via_service:", "if True:", _DATA_KEYS
     ),
 }
 
@@ -136,7 +136,7 @@ _TOKEN_MISTAKES = {
         _TRUST, "(provider in list_providers(statement) and not ", "(not ", _WEB
     ),
     "a withdrawn membership claim still counts": Mistake(
-        _TRUST, " and not _find_missing_restriction(statement, (issuer,))", "", _WEB
+        _TRUST, " and not _explain_overbroad_statement(statement, (issuer,))", "", _WEB
     ),
     "a wildcard proves membership": Mistake(
         _TRUST, "all(values) and all(map(_is_literal_value, values))", "all(values)", _MEMBERSHIP
@@ -218,11 +218,11 @@ _ROLE_MISTAKES = {
         _RIGHTS,
     ),
     "a policy is found in any account": Mistake(
-        _SUBJECTS, " and match.account == context.signed_caller.account", "", _RIGHTS
+        _SUBJECTS, " and match.account == context.authenticated_caller.account", "", _RIGHTS
     ),
     "a user is judged without his path": Mistake(_SUBJECTS, " if identity is None else identity.arn", "", _RIGHTS),
     "a user's session makes access keys": Mistake(
-        _SUBJECTS, "_reject_user_session_without_mfa(context.signed_caller)", "pass", _RIGHTS
+        _SUBJECTS, "_reject_user_session_without_mfa(context.authenticated_caller)", "pass", _RIGHTS
     ),
 }
 
@@ -239,8 +239,8 @@ _EVENT_MISTAKES = {
     ),
     "a reader counts with any permit": Mistake(
         "services/event_reader/server.py",
-        "verify_module_message(COUNT_AUTHORIZATION_CODEC, permit, members, now)",
-        "COUNT_AUTHORIZATION_CODEC.decode(permit)",
+        "verify_module_message(AUTHORIZED_QUERY_CODEC, permit, members, now)",
+        "AUTHORIZED_QUERY_CODEC.decode(permit)",
         _COUNTING,
     ),
     "a reader may leave events out": without(_PAGES, "digest != expected_end.digest", _CAPTURED),

@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
-from keystead.host.object_store import find_weed_program
+from keystead.host.object_store import find_seaweedfs_executable
 from tests.acceptance.service_processes import find_free_port
 from tests.cluster.control_plane import run_background_process
 
@@ -28,6 +28,8 @@ def running_object_store(directory: Path, address: str) -> Iterator[None]:
         for component, port in ports.items():
             stack.callback(Path(f"/tmp/seaweedfs-{component}-grpc-{port}.sock").unlink, missing_ok=True)  # noqa: S108
         stack.enter_context(
-            run_background_process(directory / "log", find_weed_program(), "server", *master, *s3, *grpc_options)
+            run_background_process(
+                directory / "log", find_seaweedfs_executable(), "server", *master, *s3, *grpc_options
+            )
         )
         yield

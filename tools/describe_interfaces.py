@@ -18,7 +18,7 @@ from keystead.host.terminal import ExitStatus
 
 CONFIGURATIONS: Final[Mapping[str, type[msgspec.Struct]]] = {
     "module": files.ModuleConfiguration,
-    "partners of a module": files.PartnersConfiguration,
+    "partners of a module": files.TrustedRegionsConfiguration,
     "coordinator": files.CoordinatorConfiguration,
     "authentication": files.AuthenticationConfiguration,
     "cryptography": files.CryptographyConfiguration,

@@ -29,8 +29,8 @@ def build_fixture() -> dict[str, object]:
     first = parties.token(parties.request(AddDomainKey()), ada)
     successor = parties.verify_successor(first)
     promises = {
-        name: promise.CODEC.encode(
-            promise.sign_install_promise(
+        name: promise.PROMISE_TO_INSTALL_CODEC.encode(
+            promise.sign_promise_to_install_domain_token(
                 parties.state.domain, origin, successor.hash, module(name).id, module(name).signing
             )
         ).hex()

@@ -10,7 +10,7 @@ from typing import Any, Final, TypeAlias
 from keystead.core.domain import holders
 from keystead.core.domain import installation as coordination
 from keystead.core.domain import state as domain_state
-from keystead.core.domain.installation import InstallationStage
+from keystead.core.domain.installation import TokenInstallationStage
 from keystead.core.domain.state import SealingKeyStatus
 from keystead.core.domain_key_rotation import rotation as stages
 from keystead.core.domain_key_rotation.rotation import RotationStage
@@ -61,20 +61,23 @@ Transitions: TypeAlias = Mapping[tuple[Any, Any], Any]
 
 def render_page() -> str:
     """Return the page, with a diagram and a table of states for each life cycle."""
-    abandoned = [(InstallationStage.ABANDONING, "releases complete", "ABANDONED")]
+    abandoned = [(TokenInstallationStage.ABANDONING, "releases complete", "ABANDONED")]
     parts = [
         _INSTALLATION,
         _render_diagram(
-            InstallationStage.ACCEPTED, coordination.TRANSITIONS, {InstallationStage.INSTALLED, "ABANDONED"}, abandoned
+            TokenInstallationStage.ACCEPTED,
+            coordination.TOKEN_INSTALLATION_TRANSITIONS,
+            {TokenInstallationStage.INSTALLED, "ABANDONED"},
+            abandoned,
         ),
-        _render_table(InstallationStage, coordination),
+        _render_table(TokenInstallationStage, coordination),
         _ROTATION,
         _render_diagram(RotationStage.PLANNED, stages.TRANSITIONS, stages.FINAL_STAGES),
         _render_table(RotationStage, stages),
         _SHREDDING,
         _render_diagram("NONE", shredding.TRANSITIONS, {"SHRED_COMPLETE"}),
         _HOLDERS,
-        _render_diagram(SealingKeyStatus.HOLDS, holders.SEALING_KEY_TRANSITIONS, {SealingKeyStatus.DESTROYED}),
+        _render_diagram(SealingKeyStatus.HOLDS, holders.KEY_STATUS_TRANSITIONS, {SealingKeyStatus.DESTROYED}),
         _render_table(SealingKeyStatus, domain_state),
         _KEY_STORES,
         _render_diagram("DISCONNECTED", store.TRANSITIONS, ()),

@@ -20,7 +20,7 @@ from keystead.core.operations.access.grants import MAX_GRANTS_BYTES
 from keystead.core.operations.access.tags import MAX_TAGS
 from keystead.core.operations.lifecycle.rotation import MAX_ON_DEMAND_ROTATIONS
 from keystead.core.operations.operation import Operation
-from keystead.core.operations.quotas import KEY_STORE_QUOTA, MAX_KEYS_PER_ACCOUNT
+from keystead.core.operations.quotas import KEY_STORE_REQUESTS_QUOTA, MAX_KEYS_PER_ACCOUNT
 from keystead.core.operations.required_permissions import RequiredPermission
 from keystead.core.operations.table import OPERATIONS, REQUEST_QUOTAS
 from keystead.core.policy.document import MAX_POLICY_BYTES
@@ -174,10 +174,11 @@ configuration of the authentication service.
 
 - An account's root user has its own quotas, so it can still revoke the access of a user or role that has exhausted the
   account's quotas. `keystead principal` has no quotas.
-- Every {identity_quotas.RESPONSE_BYTES_PER_QUOTA_UNIT:,} bytes of a response count as one additional request. A page of
-  users, roles or policies ends once it reaches {MAX_PAGE_BYTES // 1024} KiB, regardless of `MaxItems`.
+- Every {identity_quotas.RESPONSE_BYTES_PER_EXTRA_REQUEST:,} bytes of a response count as one additional request.
+  A page of users, roles or policies ends once it reaches {MAX_PAGE_BYTES // 1024} KiB, regardless of `MaxItems`.
 - Each IAM change rewrites the whole identity store. A change also counts as one additional request for every
-  {identity_quotas.STORE_BYTES_PER_QUOTA_UNIT // 1024} KiB of the store, which holds the identities of all accounts.
+  {identity_quotas.REWRITTEN_BYTES_PER_EXTRA_REQUEST // 1024} KiB of the store, which holds the identities
+  of all accounts.
   By default, a store of 4 MiB therefore allows each account a burst of 10 changes, and then about one change
   per second.
 - AssumeRoleWithWebIdentity counts against the role's account, and only if the role's trust policy accepts the token.
@@ -282,7 +283,7 @@ def _render_quotas() -> str:
     for row in OPERATIONS.values():
         for quota in sorted({row.get_quota_name(_make_sample_request(row, **members)) for members in _QUOTA_VARIANTS}):
             counting[quota].append(row.name)
-    counting[KEY_STORE_QUOTA] = ["each use of a key in one custom key store, and GenerateRandom from it"]
+    counting[KEY_STORE_REQUESTS_QUOTA] = ["each use of a key in one custom key store, and GenerateRandom from it"]
     built = ((name, rate) for name, rate in REQUEST_QUOTAS.items() if counting[name])
     return _render_table(
         ("Quota", "Requests per second", "Operations"),

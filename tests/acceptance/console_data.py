@@ -14,7 +14,7 @@ from typing import NamedTuple
 from cryptography.hazmat.primitives import serialization
 
 from keystead.core.audit import blocks
-from keystead.core.protocols.proof import IdentityPolicyClaims, SharedClaims
+from keystead.core.protocols.proof import CallerClaims, IdentityPolicyClaims
 from keystead.identifiers import ModuleId, OperatorId
 from keystead.persistence.event_index import EventIndex, TrailPosition
 from tests.acceptance.production_hosts import retry_until_success
@@ -100,7 +100,7 @@ def add_day_of_events(service: Service, key_arns: Sequence[str], events: int) ->
     modules = [ModuleId(dice.randbytes(16)) for _ in range(_MODULES)]
     with closing(EventIndex(file)) as index:
         for number, module in enumerate(modules):
-            index.reset_module(module, position)
+            index.restart_indexing_for_module(module, position)
             records = _generate_records(dice, key_arns, (events + number) // _MODULES)
             while batch := list(islice(records, _EVENTS_PER_TRANSACTION)):
                 retry_until_success(partial(index.add, module, batch, position))  # the event reader also writes
@@ -132,7 +132,7 @@ def format_session_name(role: str, session: int) -> str:
 def _generate_records(dice: random.Random, key_arns: Sequence[str], events: int) -> Iterator[bytes]:
     """Yield one frame for each request."""
     _, _, _, region, account, _ = key_arns[0].split(":")
-    end = blocks.EMPTY_ACCOUNT_CHAIN_END
+    end = blocks.HEAD_OF_EMPTY_HASH_CHAIN
     for number, request in enumerate(generate_requests(dice, key_arns, events)):
         claims = _encode_claims(region, account, request.role, request.session, request.operation)
         code = "AccessDeniedException" if request.has_error else ""
@@ -150,5 +150,5 @@ def _encode_claims(region: str, account: str, role: str, session: int, operation
     context = {"aws:sourceip": f"192.0.2.{session + 1}", "aws:tokenissuetime": "2026-01-01T00:00:00Z"}
     attached = IdentityPolicyClaims("AROAEXAMPLE", f"arn:aws:iam::{account}:role/{role}", (), "", ())
     return blocks.encode_audited_claims(
-        SharedClaims(arn, account, region, operation, OperatorId(bytes(16)), context, attached)
+        CallerClaims(arn, account, region, operation, OperatorId(bytes(16)), context, attached)
     )

@@ -10,7 +10,7 @@ from typing import Protocol
 
 from keystead.core.domain import change_request
 from keystead.core.domain.change_request import (
-    AbandonToken,
+    AbandonPendingDomainToken,
     ApprovedRequest,
     ChangeParameters,
     ChangeRequest,
@@ -23,7 +23,7 @@ from keystead.core.protocols.coordination import (
     DomainStatus,
     RotationAction,
     RotationStatus,
-    sign_install_token_request,
+    sign_request_to_install_token,
     sign_rotation_command,
 )
 from keystead.core.protocols.module_session.messages import (
@@ -133,7 +133,7 @@ class DomainOperator:
 
     def abandon(self, token: bytes) -> None:
         """Abandon the token that is being installed."""
-        approved = self._approved(AbandonToken(hash_token(token), ()))
+        approved = self._approved(AbandonPendingDomainToken(hash_token(token), ()))
         asyncio.run(abandon_installation(UnixNetwork(), self.roles.coordinator, approved))
 
     def installation_status(self) -> DomainStatus:
@@ -160,14 +160,14 @@ class DomainOperator:
         me = self.roles.operator()
         async with asyncio.timeout(timeout_seconds):
             await install_domain_token(
-                UnixNetwork(), self.roles.coordinator, sign_install_token_request(token, me.operator, me.key)
+                UnixNetwork(), self.roles.coordinator, sign_request_to_install_token(token, me.operator, me.key)
             )
 
     def _approved(self, change: DomainChange) -> bytes:
         directory, me = self.directory, self.roles.operator()
         assert directory.token is not None
         expires = HostClock().now() + 600_000
-        nonce = SystemRandomness().token(16)
+        nonce = SystemRandomness().generate_bytes(16)
         request = change_request.CODEC.encode(
             ChangeRequest(directory.domain, hash_token(directory.token), change, expires, nonce)
         )
@@ -177,4 +177,4 @@ class DomainOperator:
     async def _ask(self, module: str, request: MakeOffer | Propose) -> object:
         client = ModuleClient(UnixNetwork(), f"unix:{self.roles.data}/run/{module}.sock", SystemRandomness())
         async with keep_connected(client):
-            return await client.control(request)
+            return await client.send_admin_request(request)

@@ -12,18 +12,18 @@ from dataclasses import dataclass
 from typing import Self
 
 from keystead.bootstrap.runtime.process import FAILPOINT_MESSAGE_PREFIX
-from keystead.core.failpoints import DurableStep, FailpointPosition
+from keystead.core.failpoints import DurableWriteKind, FailpointPosition
 from tests.acceptance.service import query_repository
 from tests.acceptance.service_processes import ServiceProcesses
 
 MAX_KILLS_BY_STEP = {
-    DurableStep.USAGE: 2,
-    DurableStep.AUDIT: 2,
-    DurableStep.ADMISSION: 3,
-    DurableStep.FENCE: 3,
-    DurableStep.SLOT_PREPARATION: 4,
-    DurableStep.SLOT_DESTRUCTION: 4,
-    DurableStep.KEY_CHANGE: 8,
+    DurableWriteKind.USAGE: 2,
+    DurableWriteKind.AUDIT: 2,
+    DurableWriteKind.ADMISSION: 3,
+    DurableWriteKind.FENCE: 3,
+    DurableWriteKind.SLOT_PREPARATION: 4,
+    DurableWriteKind.SLOT_DESTRUCTION: 4,
+    DurableWriteKind.KEY_CHANGE: 8,
 }
 """Kills per round on one side of a step, for steps that a service would repeat forever without progress."""
 DEFAULT_MAX_KILLS = 12
@@ -64,7 +64,7 @@ class FailpointKiller:
         """Processes that ended in another way than at a failpoint."""
         self._roles = roles
         self._most = most
-        self._steps: Mapping[str, frozenset[DurableStep]] = {}
+        self._steps: Mapping[str, frozenset[DurableWriteKind]] = {}
         self._this_round: Counter[tuple[str, str]] = Counter()
         self._held: set[str] = set()
         self._lock = threading.Lock()
@@ -79,7 +79,7 @@ class FailpointKiller:
         self._ended.set()
         self._thread.join()
 
-    def round(self, steps: Mapping[str, frozenset[DurableStep]]) -> None:
+    def round(self, steps: Mapping[str, frozenset[DurableWriteKind]]) -> None:
         """Restart these services with failpoints at these steps, and the others without failpoints."""
         with self._lock:
             self._this_round.clear()

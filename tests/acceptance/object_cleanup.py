@@ -12,7 +12,7 @@ from keystead.core.objects.requests import SYSTEM_BUCKET
 from keystead.host.object_store import load_request_signer
 from keystead.host.system import HostClock
 from keystead.services.storage.object_store import ObjectStore
-from keystead.services.storage.sweep import OrphanRecordSweeper
+from keystead.services.storage.sweep import LeftoverMetadataCleaner
 from tests.simulators.simulated_host import SettableClock
 
 TAGS = [{"Key": "patient", "Value": "17"}]
@@ -46,7 +46,7 @@ class Backend:
             store = ObjectStore(self.url, load_request_signer(self.credentials, "us-east-1"), HostClock())
             await store.start()
             try:
-                sweeper = OrphanRecordSweeper(store, clock)
+                sweeper = LeftoverMetadataCleaner(store, clock)
                 await sweeper.sweep_metadata_updates()
                 await sweeper.sweep_uploads()
             finally:

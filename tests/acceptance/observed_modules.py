@@ -112,5 +112,5 @@ def verify_signers(state: DomainState, approved: change_request.ApprovedRequest)
     """Return the operators with valid signatures under a request; raises SignatureError."""
     for signature in approved.signatures:
         operator = state.operators_by_id[signature.operator]  # type: ignore[index]
-        verify_sshsig(operator.public, change_request.SSHSIG_NAMESPACE, approved.request, signature.signature)
+        verify_sshsig(operator.public_key, change_request.SSHSIG_NAMESPACE, approved.request, signature.signature)
     return frozenset(signature.operator.hex() for signature in approved.signatures)

@@ -16,9 +16,15 @@ from keystead.host.config.production import (
     ARCHIVER_SOCKET_DIRECTORY,
     CONTAINER_USER_AND_GROUP_IDS,
     HOSTS_FILE,
-    IDENTITY_AUDIT_SOCKET_DIRECTORY,
+    SOCKET_DIRECTORY_FOR_IAM_AUDIT,
 )
-from keystead.host.service_names import AUDIT, IDENTITY, LINK, METRICS, STORAGE
+from keystead.host.service_names import (
+    AUDIT_ARCHIVER_SERVICE,
+    HOST_LINK_SERVICE,
+    IDENTITY_SERVICE,
+    METRICS_SERVICE,
+    STORAGE_SERVICE,
+)
 from tests.acceptance.service import keystead
 from tests.acceptance.service_processes import find_free_port, make_clock_ahead_program
 
@@ -39,7 +45,7 @@ class ProductionHost:
         self._reached_at = reached_at
         self.state = root / "var" / "lib" / "keystead"
         self.port, self.link_port = port or find_free_port(), find_free_port()
-        self._further_ports = {STORAGE: find_free_port(), IDENTITY: find_free_port()}
+        self._further_ports = {STORAGE_SERVICE: find_free_port(), IDENTITY_SERVICE: find_free_port()}
         self.processes: dict[str, subprocess.Popen[bytes]] = {}
         """By service name."""
         (root / "etc").mkdir(parents=True)
@@ -65,7 +71,7 @@ class ProductionHost:
         if not self.processes:
             self._configure()
         for path in sorted((self.root / "etc" / "keystead").glob("*.toml")):
-            if path.stem in {HOSTS_FILE.stem, METRICS}:  # metrics have the same port on every host
+            if path.stem in {HOSTS_FILE.stem, METRICS_SERVICE}:  # metrics have the same port on every host
                 continue
             running = self.processes.get(path.stem)
             if running is None or running.poll() is not None:
@@ -77,7 +83,7 @@ class ProductionHost:
     def _configure(self) -> None:
         """Have the configuration name paths in ``root``."""
         run = self.root / "run"
-        for folder in (ARCHIVER_SOCKET_DIRECTORY, AUDIT, IDENTITY_AUDIT_SOCKET_DIRECTORY):
+        for folder in (ARCHIVER_SOCKET_DIRECTORY, AUDIT_ARCHIVER_SERVICE, SOCKET_DIRECTORY_FOR_IAM_AUDIT):
             (run / folder).mkdir(parents=True, exist_ok=True)
         for link in (self.state / "run").glob("*.sock"):
             if link.readlink().is_relative_to("/run/keystead"):
@@ -93,7 +99,7 @@ class ProductionHost:
             text = text.replace("/run/keystead", str(run))
             if path.stem in self._further_ports:
                 text = f"port = {self._further_ports[path.stem]}\n{text}"
-            if path.stem == LINK:
+            if path.stem == HOST_LINK_SERVICE:
                 text = text.replace('"0.0.0.0"', f'"{self._reached_at}"\nport = {self.link_port}')
             path.write_text(text)
             (run / path.stem).mkdir(exist_ok=True)
@@ -108,7 +114,9 @@ class ProductionHost:
 
     def client(self, credentials: dict[str, Any], service: str = "kms") -> Any:
         """Return a client of its front end, storage service or identity service."""
-        ports = {"s3": self._further_ports[STORAGE]} | dict.fromkeys(("iam", "sts"), self._further_ports[IDENTITY])
+        ports = {"s3": self._further_ports[STORAGE_SERVICE]} | dict.fromkeys(
+            ("iam", "sts"), self._further_ports[IDENTITY_SERVICE]
+        )
         return boto3.Session().client(
             service,
             endpoint_url=f"http://127.0.0.1:{ports.get(service, self.port)}",

@@ -51,7 +51,9 @@ def wait_until_shipped(data: Path) -> None:
         elapsed = time.monotonic() - begun
         with chdir(data):  # the absolute path may be too long for a socket
             reports = asyncio.run(
-                read_reports(UnixNetwork(), {"": service_names.format_monitoring_address(service_names.COORDINATOR)})
+                read_reports(
+                    UnixNetwork(), {"": service_names.format_monitoring_address(service_names.COORDINATOR_SERVICE)}
+                )
             )
         report = summarize_continuous_backup(reports[""])
         return report is not None and report.lag_seconds < elapsed

@@ -20,13 +20,13 @@ from botocore.exceptions import ClientError
 
 from keystead.core.domain.change_request import AddDomainKey
 from keystead.core.domain.domain_token import hash_token
-from keystead.core.failpoints import DurableStep, FailpointPosition
+from keystead.core.failpoints import DurableWriteKind, FailpointPosition
 from keystead.core.format_level import MAX_SUPPORTED_FORMAT_LEVEL
 from keystead.core.protocols.coordination import DomainStatus, RotationAction, RotationStatus
 from keystead.errors import KeysteadError
 from keystead.host.data_directory import locate_repository
 from keystead.persistence.engine import open_database_context
-from keystead.persistence.schema import SqlFormatLevelRepository
+from keystead.persistence.schema import SqlDataFormatLevelRepository
 from keystead.transport.clients.coordinator_client import fetch_format_levels
 from keystead.transport.unix import UnixNetwork
 from tests.acceptance.domain_operator import DomainOperator
@@ -53,21 +53,27 @@ TIMEOUT_SECONDS: Final = 300.0
 
 COORDINATOR_STEPS: Final = frozenset(
     {
-        DurableStep.DECISION, DurableStep.PROMISE, DurableStep.INSTALLATION, DurableStep.ABANDONMENT,
-        DurableStep.RELEASE, DurableStep.BURIAL, DurableStep.STAGE,
-        DurableStep.ADMISSION, DurableStep.FENCE, DurableStep.ROTATION, DurableStep.ROTATION_CHANGE,
-        DurableStep.RESEALING, DurableStep.JOURNAL,
+        DurableWriteKind.DECISION, DurableWriteKind.PROMISE, DurableWriteKind.INSTALLATION,
+        DurableWriteKind.ABANDONMENT,
+        DurableWriteKind.RELEASE, DurableWriteKind.BURIAL, DurableWriteKind.STAGE,
+        DurableWriteKind.ADMISSION, DurableWriteKind.FENCE, DurableWriteKind.ROTATION, DurableWriteKind.ROTATION_CHANGE,
+        DurableWriteKind.RESEALING, DurableWriteKind.JOURNAL,
     }
 )  # fmt: skip
 MODULE_STEPS: Final = frozenset(
-    {DurableStep.MODULE_FILE, DurableStep.SLOT_PREPARATION, DurableStep.SLOT_DESTRUCTION, DurableStep.AUDIT}
+    {
+        DurableWriteKind.MODULE_FILE,
+        DurableWriteKind.SLOT_PREPARATION,
+        DurableWriteKind.SLOT_DESTRUCTION,
+        DurableWriteKind.AUDIT,
+    }
 )
-FRONT_END_STEPS: Final = frozenset({DurableStep.KEY_CHANGE})
-DISK_STEPS: Final = frozenset({DurableStep.FILE_REPLACEMENT, DurableStep.FILE_REMOVAL})
-COORDINATOR_BACKGROUND_STEPS: Final = frozenset({DurableStep.FILE_REPLACEMENT, DurableStep.USAGE})
+FRONT_END_STEPS: Final = frozenset({DurableWriteKind.KEY_CHANGE})
+DISK_STEPS: Final = frozenset({DurableWriteKind.FILE_REPLACEMENT, DurableWriteKind.FILE_REMOVAL})
+COORDINATOR_BACKGROUND_STEPS: Final = frozenset({DurableWriteKind.FILE_REPLACEMENT, DurableWriteKind.USAGE})
 
 T = TypeVar("T")
-Plan = Mapping[str, frozenset[DurableStep]]
+Plan = Mapping[str, frozenset[DurableWriteKind]]
 ROUNDS: Final[tuple[Plan, ...]] = (
     {"coordinator": COORDINATOR_STEPS, "module-1": MODULE_STEPS, "module-2": MODULE_STEPS},
     {
@@ -79,15 +85,15 @@ ROUNDS: Final[tuple[Plan, ...]] = (
 )
 """Who dies at which steps in which round: a disk's steps are parts of a module's, and a coordinator that dies on and on
 lives too short to ask modules what they did."""
-SWEEP_PLAN: Final[Plan] = {"coordinator": frozenset({DurableStep.KEY_CHANGE})}
+SWEEP_PLAN: Final[Plan] = {"coordinator": frozenset({DurableWriteKind.KEY_CHANGE})}
 """Who ends and rotates keys that are due."""
-UPGRADE_PLAN: Final[Plan] = {"coordinator": frozenset({DurableStep.FORMAT_LEVEL})}
+UPGRADE_PLAN: Final[Plan] = {"coordinator": frozenset({DurableWriteKind.FORMAT_LEVEL})}
 """Who finishes an upgrade."""
-IDENTITY_STORE_PLAN: Final[Plan] = {"principal": frozenset({DurableStep.REGISTER})}
+IDENTITY_STORE_PLAN: Final[Plan] = {"principal": frozenset({DurableWriteKind.REGISTER})}
 """Which command changes users; ``tests/unit/persistence/test_register_changes.py`` kills it at each step."""
 ARCHIVING_PLAN: Final[Plan] = {
-    "audit": frozenset({DurableStep.FILE_REPLACEMENT}),
-    "module-1": frozenset({DurableStep.AUDIT_REMOVAL}),
+    "audit": frozenset({DurableWriteKind.FILE_REPLACEMENT}),
+    "module-1": frozenset({DurableWriteKind.AUDIT_REMOVAL}),
 }
 """Who copies audit trails, and who removes what was copied."""
 
@@ -215,7 +221,7 @@ def test_every_durable_step_is_covered() -> None:
             for plan in (*ROUNDS, SWEEP_PLAN, ARCHIVING_PLAN, UPGRADE_PLAN, IDENTITY_STORE_PLAN)
             for steps in plan.values()
         )
-    ) == frozenset(DurableStep)
+    ) == frozenset(DurableWriteKind)
 
 
 @pytest.mark.slow
@@ -336,13 +342,13 @@ def test_an_interrupted_end_of_an_upgrade_can_be_repeated(tmp_path: Path) -> Non
 
         async def level() -> int:
             async with open_database_context(locate_repository(roles.data)) as database:
-                return await SqlFormatLevelRepository(database).read_level()
+                return await SqlDataFormatLevelRepository(database).read_data_format_level()
 
         modify_repository(
             roles.data, ("INSERT INTO alembic_version VALUES ('0006')", ())
         )  # as after the upgrade of version 0.1.0
         for side, expected in ((FailpointPosition.BEFORE, 1), (FailpointPosition.AFTER, MAX_SUPPORTED_FORMAT_LEVEL)):
-            roles.start("coordinator", f"{side}-{DurableStep.FORMAT_LEVEL}:kill")
+            roles.start("coordinator", f"{side}-{DurableWriteKind.FORMAT_LEVEL}:kill")
             begun = time.monotonic()
             while roles.processes["coordinator"].poll() is None:
                 assert time.monotonic() - begun < TIMEOUT_SECONDS, roles.logs()

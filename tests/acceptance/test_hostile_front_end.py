@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from keystead.core.keys.record import KeyRecord
 from keystead.core.protocols.module_session.work import WorkItem, WorkItemResult
-from keystead.core.protocols.proof import PROOF_LIFETIME_MS, Claims, derive_proof_key
+from keystead.core.protocols.proof import PROOF_LIFETIME_MS, Claims, derive_authentication_mac_key
 from keystead.errors import PeerUnavailable
 from keystead.identifiers import KeyId, root_arn
 from keystead.primitives.digest import sha256
@@ -224,7 +224,7 @@ async def test_the_session_of_a_front_end_cannot_sign_proofs(front_end: Captured
     item, _ = await front_end.item("Decrypt", CiphertextBlob=await sealed(front_end, key))
     session = front_end.pool.session
     derived = bytearray(32)
-    derive_proof_key(session.key.view, derived)
+    derive_authentication_mac_key(session.key.view, derived)
     forged = ClaimsProver(derived).prove(claims_of(front_end, item.body))
     await refused(front_end, replace(item, proof=forged), session.operator_key_token, "UnknownVoucher")
 

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 from botocore.exceptions import ClientError
 
-from keystead.services.security_module.requests.records import ROLLBACK_GRACE_MS
+from keystead.services.security_module.requests.records import OUTDATED_RECORD_GRACE_PERIOD_MS
 from tests.acceptance.service import Service, only_sqlite
 
 pytestmark = [
@@ -307,7 +307,7 @@ def test_restoring_old_rows_does_not_enable_a_disabled_key(service: Service, sce
     scene.disable()
     with service_restored(service):
         put_back(service, enabled)
-        limit = time.monotonic() + ROLLBACK_GRACE_MS / 1000 + DETECTION_TIMEOUT_SECONDS
+        limit = time.monotonic() + OUTDATED_RECORD_GRACE_PERIOD_MS / 1000 + DETECTION_TIMEOUT_SECONDS
         while not alarms(service, "the record is older than another one of this key that the module has seen"):
             with pytest.raises(ClientError) as refused:
                 scene.encrypt()

@@ -36,7 +36,7 @@ from tests.kmip_messages import attribute, identify, operation
 pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("kmip")]
 
 SYMMETRIC_KEYS = attribute("Object Type", ObjectType.SYMMETRIC_KEY)
-LIBKMIP_HEADER = [ttlv.integer(Tag.MAXIMUM_RESPONSE_SIZE, 8_192)]
+LIBKMIP_HEADER = [ttlv.build_integer_item(Tag.MAXIMUM_RESPONSE_SIZE, 8_192)]
 
 
 @pytest.fixture(scope="module")
@@ -51,7 +51,9 @@ def client(files):
 
 
 def query(*functions):
-    return operation(Operation.QUERY, *[ttlv.enumeration(Tag.QUERY_FUNCTION, function) for function in functions])
+    return operation(
+        Operation.QUERY, *[ttlv.build_enumeration_item(Tag.QUERY_FUNCTION, function) for function in functions]
+    )
 
 
 def test_pykmip_uses_keys_secrets_and_pairs_in_every_version(files):
@@ -83,7 +85,7 @@ def test_replay_of_synology_with_a_connection_for_each_operation(files):
             return client.call(item)
 
     volume, passphrase = attribute("Name", str(uuid.uuid4())), bytes(range(72))
-    assert ttlv.enumeration(Tag.OPERATION, Operation.REGISTER) in call(query(*range(1, 7))).fields
+    assert ttlv.build_enumeration_item(Tag.OPERATION, Operation.REGISTER) in call(query(*range(1, 7))).fields
     assert call(operation(Operation.LOCATE, volume)).fields == ()
     template = attribute("Cryptographic Usage Mask", 2), attribute("Operation Policy Name", "default")
     (secret,) = call(kmip.register(kmip.PASSWORD, passphrase, *template, attribute("Name", "ab" * 64))).fields
@@ -107,11 +109,14 @@ def test_replay_of_veeam(client):
         key_value = client.apply(Operation.GET, half).fields[-1].require(Tag.KEY_BLOCK).require(Tag.KEY_VALUE)
         assert [field.tag for field in key_value.fields] == [Tag.KEY_MATERIAL]
     # To restore a backup, Veeam asks the server to decrypt with OAEP and SHA-1, or else gets the private key.
-    oaep = ttlv.enumeration(Tag.PADDING_METHOD, 2), ttlv.enumeration(Tag.HASHING_ALGORITHM, 4)
-    decryption = ttlv.structure(Tag.CRYPTOGRAPHIC_PARAMETERS, *oaep), ttlv.byte_string(Tag.DATA, bytes(256))
+    oaep = ttlv.build_enumeration_item(Tag.PADDING_METHOD, 2), ttlv.build_enumeration_item(Tag.HASHING_ALGORITHM, 4)
+    decryption = (
+        ttlv.build_structure_item(Tag.CRYPTOGRAPHIC_PARAMETERS, *oaep),
+        ttlv.build_byte_string_item(Tag.DATA, bytes(256)),
+    )
     assert client.fail(operation(Operation.DECRYPT, identify(private), *decryption)) == Reason.FEATURE_NOT_SUPPORTED
     key = serialization.load_der_private_key(client.get(private), None).public_key()
-    as_x509 = client.apply(Operation.GET, public, ttlv.enumeration(Tag.KEY_FORMAT_TYPE, KeyFormat.X_509))
+    as_x509 = client.apply(Operation.GET, public, ttlv.build_enumeration_item(Tag.KEY_FORMAT_TYPE, KeyFormat.X_509))
     assert [client.get(public), kmip.read_material(as_x509)] == [
         key.public_bytes(serialization.Encoding.DER, key_format)
         for key_format in (serialization.PublicFormat.PKCS1, serialization.PublicFormat.SubjectPublicKeyInfo)
@@ -131,7 +136,12 @@ def test_replay_of_percona_mysql_which_pages_in_version_1_0(client):
     client.apply(Operation.ACTIVATE, keys[17], version=V1_0)
     pages = [
         client.locate(
-            *(ttlv.integer(Tag.MAXIMUM_ITEMS, 16), ttlv.integer(Tag.OFFSET_ITEMS, offset), SYMMETRIC_KEYS, group),
+            *(
+                ttlv.build_integer_item(Tag.MAXIMUM_ITEMS, 16),
+                ttlv.build_integer_item(Tag.OFFSET_ITEMS, offset),
+                SYMMETRIC_KEYS,
+                group,
+            ),
             version=V1_0,
             header=LIBKMIP_HEADER,
         )
@@ -165,19 +175,23 @@ def test_replay_of_rook_with_its_opaque_key(client):
 
 
 def test_replay_of_ceph_csi(client):
-    key, data = client.store(kmip.create()), ttlv.byte_string(Tag.DATA, b"volume passphrase")
-    algorithm = ttlv.enumeration(Tag.CRYPTOGRAPHIC_ALGORITHM, Algorithm.AES)
+    key, data = client.store(kmip.create()), ttlv.build_byte_string_item(Tag.DATA, b"volume passphrase")
+    algorithm = ttlv.build_enumeration_item(Tag.CRYPTOGRAPHIC_ALGORITHM, Algorithm.AES)
     parameters = kmip.cipher_parameters(CipherMode.CBC, Padding.PKCS5, algorithm)
-    iv = ttlv.byte_string(Tag.IV_COUNTER_NONCE, bytes(range(16)))
+    iv = ttlv.build_byte_string_item(Tag.IV_COUNTER_NONCE, bytes(range(16)))
     encrypted = client.apply(Operation.ENCRYPT, key, parameters, data, iv).require(Tag.DATA)
     assert client.apply(Operation.DECRYPT, key, parameters, encrypted, iv).fields == (identify(key), data)
 
 
 def test_replay_of_fortigate_with_credentials_and_a_template_in_locate(client):
     keys = [client.store(kmip.create(attribute("Name", name))) for name in ("tunnel-1", "tunnel-2")]
-    user = ttlv.structure(0x420025, ttlv.text(0x420099, "user"), ttlv.text(0x4200A1, "password"))
-    authentication = ttlv.structure(0x42000C, ttlv.structure(0x420023, ttlv.enumeration(0x420024, 1), user))
-    template = ttlv.structure(Tag.TEMPLATE_ATTRIBUTE, attribute("Name", "tunnel-2"))
+    user = ttlv.build_structure_item(
+        0x420025, ttlv.build_text_item(0x420099, "user"), ttlv.build_text_item(0x4200A1, "password")
+    )
+    authentication = ttlv.build_structure_item(
+        0x42000C, ttlv.build_structure_item(0x420023, ttlv.build_enumeration_item(0x420024, 1), user)
+    )
+    template = ttlv.build_structure_item(Tag.TEMPLATE_ATTRIBUTE, attribute("Name", "tunnel-2"))
     assert client.locate(template, version=V1_0, header=[authentication]) == keys[1:]
 
 

@@ -12,7 +12,7 @@ from keystead.host.object_store import load_request_signer
 from keystead.host.system import HostClock
 from keystead.host.terminal import ExitStatus
 from keystead.services.storage import object_store
-from keystead.services.storage.store_products import StoreProduct
+from keystead.services.storage.store_products import ObjectStoreSoftware
 from tests.acceptance.invalid_s3_requests import check_invalid_requests
 from tests.acceptance.object_cleanup import Backend, check_amendments_follow_their_versions, check_uploads_leave_nothing
 from tests.acceptance.radosgw import Gateway, running_radosgw
@@ -39,11 +39,13 @@ def test_the_gateway_is_safe_apart_from_its_known_faults(gateway: Gateway) -> No
 
 
 def test_the_checks_find_those_faults_in_an_unknown_store(gateway: Gateway, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(object_store, "detect_object_store_product", lambda _: StoreProduct.OTHER)
+    monkeypatch.setattr(object_store, "detect_object_store_product", lambda _: ObjectStoreSoftware.OTHER)
     store = object_store.ObjectStore(gateway.url, load_request_signer(gateway.credentials, "us-east-1"), HostClock())
     report = asyncio.run(run_checks(store))
     failed = {check.behaviour: check.detail for check in report.checks if check.outcome is not CheckOutcome.SAFE}
-    assert failed.keys() == {check.behaviour for check in CHECKS if check.handled_for is StoreProduct.CEPH}, failed
+    assert failed.keys() == {check.behaviour for check in CHECKS if check.handled_for is ObjectStoreSoftware.CEPH}, (
+        failed
+    )
     assert report.buckets_left == []
 
 

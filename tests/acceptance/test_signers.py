@@ -15,8 +15,8 @@ from botocore.exceptions import ClientError
 
 from keystead.bootstrap.runtime.service_config import load_pinned_domains
 from keystead.core.protocols.module_session.work import WorkItem, WorkItemResult
-from keystead.core.protocols.proof import PROOF_LIFETIME_MS, SharedClaims, encode_shared_claims
-from keystead.host.config.other_hosts import load_with_other_hosts
+from keystead.core.protocols.proof import PROOF_LIFETIME_MS, CallerClaims, encode_caller_claims
+from keystead.host.config.other_hosts import load_config_with_peer_addresses
 from keystead.host.config.schema import AuthenticationConfiguration
 from keystead.host.data_directory import locate_repository
 from keystead.host.system import HostClock
@@ -25,8 +25,8 @@ from keystead.persistence.engine import open_database_context
 from keystead.persistence.key_reader import SqlKeyReader
 from keystead.primitives.digest import sha256
 from keystead.primitives.randomness import SystemRandomness
-from keystead.services.authentication.server import ModuleSessionProofKeySource
-from keystead.transport.modules.connected_modules import SessionOnlyModuleConnections
+from keystead.services.authentication.server import CachingMacKeyProvider
+from keystead.transport.modules.connected_modules import ModuleSessionWithoutRequests
 from keystead.transport.modules.module_pool import ModulePool
 from keystead.transport.unix import UnixNetwork
 from tests.acceptance.aws_cli import start_aws_cli
@@ -142,15 +142,17 @@ class Impostor:
 
     def __init__(self, service: Service) -> None:
         self._data = service.data
-        configuration = load_with_other_hosts(service.data / "run" / "authentication.toml", AuthenticationConfiguration)
+        configuration = load_config_with_peer_addresses(
+            service.data / "run" / "authentication.toml", AuthenticationConfiguration
+        )
         (region,) = configuration.regions
         ((name, domain),) = load_pinned_domains(configuration.regions).items()
         self._region = name
         network, clock, randomness = UnixNetwork(), HostClock(), SystemRandomness()
         world = (domain, clock, randomness)
-        vouching = SessionOnlyModuleConnections(network, region.modules, service.operator("authentication"), *world)
+        vouching = ModuleSessionWithoutRequests(network, region.modules, service.operator("authentication"), *world)
         self._front_end = service.operator("cryptography")
-        self._vouching = ModuleSessionProofKeySource({name: vouching})
+        self._vouching = CachingMacKeyProvider({name: vouching})
         self._pool = ModulePool(network, region.modules, self._front_end, *world)
         self._sessions = vouching
 
@@ -172,7 +174,7 @@ class Impostor:
             record = await SqlKeyReader(database).get_record(key)
         assert record is not None
         body, now = json.dumps(members).encode(), HostClock().now()
-        claims = SharedClaims(
+        claims = CallerClaims(
             principal=f"arn:aws:iam::{ACCOUNT}:root",
             account=ACCOUNT,
             region=self._region,
@@ -182,7 +184,11 @@ class Impostor:
         )
         voucher = self._vouching.get_proof_keys()[self._region]
         proof = voucher.prover.issue_proof(
-            encode_shared_claims(claims), SystemRandomness().token(16), sha256(body), now, now + PROOF_LIFETIME_MS
+            encode_caller_claims(claims),
+            SystemRandomness().generate_bytes(16),
+            sha256(body),
+            now,
+            now + PROOF_LIFETIME_MS,
         )
         return await self._pool.submit(WorkItem(proof, body, (record,)), voucher.token)
 

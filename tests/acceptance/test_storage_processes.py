@@ -7,7 +7,7 @@ import pytest
 
 from keystead.admin.backup.archive import unpack_archive
 from keystead.host.data_directory import OBJECT_STORE_DIRECTORY
-from keystead.host.object_store import find_weed_program
+from keystead.host.object_store import find_seaweedfs_executable
 from tests.acceptance.service import Service, keystead, running_keystead
 
 pytestmark = pytest.mark.slow
@@ -41,7 +41,7 @@ def test_killed_processes_lose_no_object_and_leave_no_orphan(tmp_path: Path) -> 
         service.process.kill()
         assert psutil.wait_procs(family, timeout=30)[1] == []
     supplied = tmp_path / "weed"
-    supplied.symlink_to(find_weed_program())
+    supplied.symlink_to(find_seaweedfs_executable())
     with running_keystead(tmp_path / "data", *OPTIONS, "--weed", str(supplied)) as service:
         assert object_store(service).cmdline()[0] == str(supplied)
         client = service.s3(retries=PATIENT)

@@ -27,9 +27,9 @@ from botocore.exceptions import BotoCoreError, ClientError, HTTPClientError
 
 from keystead.core.objects.data_keys import StoredDataKey
 from keystead.core.objects.layout import compute_object_size
-from keystead.host.object_store import _PORT_OPTIONS, find_weed_program
+from keystead.host.object_store import _PORT_OPTIONS, find_seaweedfs_executable
 from keystead.identifiers import AccountId, Region
-from keystead.primitives.labels import Label
+from keystead.primitives.labels import DomainSeparationLabel
 from keystead.primitives.randomness import SystemRandomness
 from keystead.primitives.segment_cipher import SegmentCipher, generate_stream_header
 from tests.acceptance.service import SHREDDABLE_POLICY, call_extension_operation, keystead
@@ -195,7 +195,7 @@ def test_the_object_store_carries_out_lifecycle_rules(storage, bucket):
     commands = tomllib.loads((folder / "master.toml").read_text())["master"]["maintenance"]["scripts"]
     ports = dict(zip(_PORT_OPTIONS, json.loads((folder / "ports.json").read_text()), strict=True))
     master, filer = (f"127.0.0.1:{ports[f'{one}.port']}.{ports[f'{one}.port.grpc']}" for one in ("master", "filer"))
-    weed = (find_weed_program(), f"-config_dir={folder}", "shell", f"-master={master}", f"-filer={filer}")
+    weed = (find_seaweedfs_executable(), f"-config_dir={folder}", "shell", f"-master={master}", f"-filer={filer}")
     subprocess.run(weed, input=f"lock\n{commands}unlock\n".encode(), cwd=storage.data, check=True, timeout=60)
     assert [one["Key"] for one in client.list_objects_v2(Bucket=bucket)["Contents"]] == ["new"]
 
@@ -410,7 +410,7 @@ def test_nobody_can_plant_an_object(storage, bucket):
     context = {"aws:s3:arn": f"arn:aws:s3:::{bucket}/planted"}
     made = storage.create_client().generate_data_key(KeyId=arn, KeySpec="AES_256", EncryptionContext=context)
     header = generate_stream_header(SystemRandomness())
-    cipher = SegmentCipher(made["Plaintext"], header, Label.OBJECT + bytes(2))
+    cipher = SegmentCipher(made["Plaintext"], header, DomainSeparationLabel.OBJECT + bytes(2))
     stream = header + cipher.encrypt(0, b"planted", last=True)
     account = AccountId(arn.split(":")[4])
     data_key = StoredDataKey(

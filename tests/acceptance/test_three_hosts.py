@@ -24,7 +24,7 @@ import pytest
 from botocore.config import Config
 from cryptography.x509 import IPAddress
 
-from keystead.host.service_names import COORDINATOR
+from keystead.host.service_names import COORDINATOR_SERVICE
 from tests.acceptance.network import Namespace, Network
 from tests.acceptance.probes import (
     MAX_STALENESS_SECONDS,
@@ -243,7 +243,7 @@ class Installation:
     def leader_stopped(self, _: str) -> Iterator[None]:
         """Stop the leading coordinator until another one leads. When it wakes, it ends."""
         name = self.leader()
-        stopped = self.hosts[name].processes[COORDINATOR]
+        stopped = self.hosts[name].processes[COORDINATOR_SERVICE]
         stopped.send_signal(signal.SIGSTOP)
         try:
             self.wait_until(lambda: self.leader() != name)

@@ -14,7 +14,7 @@ from keystead.host.config.pods import format_host_name, list_pod_services
 from keystead.host.config.production import IdentityServiceSettings, ProductionSettings
 from keystead.host.config.service_table import TlsServerSettings
 from keystead.host.data_directory import Installation
-from keystead.host.service_names import locate_link_service_key
+from keystead.host.service_names import locate_key_of_other_host
 from tests.cluster.control_plane import find_program
 
 pytestmark = pytest.mark.slow
@@ -71,8 +71,8 @@ def test_pods_mount_what_there_is(values: tuple[str, ...], tmp_path: Path) -> No
     for role in list_pod_services(tuple(MODULES), choices):
         for file in (
             Path(role) / "key",
-            locate_link_service_key(format_host_name(role)),
-            locate_link_service_key(format_host_name(role)).with_suffix(".pub"),
+            locate_key_of_other_host(format_host_name(role)),
+            locate_key_of_other_host(format_host_name(role)).with_suffix(".pub"),
         ):
             (tmp_path / file).parent.mkdir(parents=True, exist_ok=True)
             (tmp_path / file).touch()

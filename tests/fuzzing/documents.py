@@ -10,7 +10,7 @@ from keystead.core.objects.cors import build_cors_headers, check_cors_rules
 from keystead.core.objects.data_keys import parse_tagging_document
 from keystead.core.objects.documents import encode_document, parse_document
 from keystead.core.objects.key_encoding import decode_object_key
-from keystead.core.objects.lifecycle import to_client_rules, to_store_rules
+from keystead.core.objects.lifecycle import translate_rules_for_client, translate_rules_for_object_store
 from keystead.core.policy.compiled import compile_policy
 from keystead.core.policy.document import parse_policy
 from keystead.core.policy.evaluation import evaluate
@@ -42,7 +42,7 @@ def _parse_deletions(body):
 _READERS = (
     _parse_deletions,
     parse_listed_parts,
-    to_store_rules,
+    translate_rules_for_object_store,
     parse_bucket_configuration,
     parse_tagging_document,
     lambda rules: build_cors_headers(rules, "https://a.example", "PUT", ["x-amz-date"]),
@@ -71,8 +71,8 @@ def check_xml(data):
             assert list(map(_read_object_name, stored)) == [
                 (deletion.name.key, deletion.name.version) for deletion in found
             ]
-        if read is to_store_rules:
-            assert to_store_rules(to_client_rules(found)) == found
+        if read is translate_rules_for_object_store:
+            assert translate_rules_for_object_store(translate_rules_for_client(found)) == found
 
 
 def _read_object_name(element):

@@ -19,7 +19,7 @@ _FIDO_SIGNATURE = (
     openssh.encode_ssh_string(openssh.FIDO_KEY_TYPE.encode()) + openssh.encode_ssh_string(bytes(64)) + b"\1\0\0\0\1"
 )
 OPENSSH_SEEDS = (
-    _KEY.public_line.encode(),
+    _KEY.openssh_public_key.encode(),
     _FIDO.to_line("a comment").encode(),
     openssh.armor(_SIGNATURE).encode(),
     _KEY.dump(),
@@ -37,9 +37,9 @@ def check_openssh(data):
     assert signature is None or openssh.dearmor(openssh.armor(signature)) == signature
     _try_parse(OperatorKey.load, data)
     _try_parse(lambda signed: openssh.has_default_parameters(_NAMESPACE, signed), data)
-    if _try_parse(lambda signed: openssh.read_signer_public_key(_NAMESPACE, signed), data) == _KEY.public:
+    if _try_parse(lambda signed: openssh.read_signer_public_key(_NAMESPACE, signed), data) == _KEY.public_key:
         try:
-            openssh.verify_sshsig(_KEY.public, _NAMESPACE, b"a message", data)
+            openssh.verify_sshsig(_KEY.public_key, _NAMESPACE, b"a message", data)
         except SignatureError:
             return
         assert data == _SIGNATURE

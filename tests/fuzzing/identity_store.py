@@ -17,7 +17,7 @@ from keystead.core.identities.issuers import Issuer, apply_fetched_keys, parse_k
 from keystead.errors import PeerUnavailable, Refusal
 from keystead.services.authentication.credentials import CredentialStore
 from keystead.services.authentication.issuer_keys import IssuerKeyRefresher
-from keystead.services.authentication.reconciling import StoreReconciler
+from keystead.services.authentication.reconciling import IdentityStoreReconciler
 from keystead.services.authentication.sharing import is_key_metadata_current
 from keystead.services.authentication.store_codec import encode_store
 from tests.simulators.identity_clients import ACCOUNT, IdentityClients
@@ -88,7 +88,7 @@ STORE_SEEDS = (
 def _start_service():
     """Return a service with an issuer and a role for it, and the files on its disk."""
     service = IdentityClients()
-    service.credentials.store(replace(service.credentials.current, issuers=(_ISSUER,)))
+    service.credentials.save_new_version(replace(service.credentials.current, issuers=(_ISSUER,)))
     service.client("iam").create_role(RoleName="ci", AssumeRolePolicyDocument=json.dumps({"Statement": _TRUST}))
     return service, service.disk.snapshot()
 
@@ -106,7 +106,7 @@ def _restart(disk):
     """Do what a service does with its store when it starts."""
     credentials = CredentialStore(disk, _RANDOMNESS)
     is_key_metadata_current(
-        credentials.store_without_identities, _SERVICE.operator.id, _DOMAIN.state, {}, DEFAULT_TIME_MS
+        credentials.contents_without_identities, _SERVICE.operator.id, _DOMAIN.state, {}, DEFAULT_TIME_MS
     )
     for identity in credentials.identities:
         for key in identity.keys:
@@ -135,7 +135,7 @@ def check_fetched_keys(data):
     async def seek():
         try:
             await IssuerKeyRefresher(
-                lambda: service.credentials.store_without_identities.issuers, fetch, store, problems.append
+                lambda: service.credentials.contents_without_identities.issuers, fetch, store, problems.append
             ).refresh_on_demand(_URL)
         except PeerUnavailable:
             assert "unexpected" not in problems[0]
@@ -164,11 +164,11 @@ def check_store_of_other_host(data):
     """Check an arbitrary store that is sealed with the right key, at the same or a higher generation."""
     disk = MemoryDisk(_RANDOMNESS)
     credentials = CredentialStore(disk, _RANDOMNESS)
-    credentials.store(stores.BASE)
+    credentials.save_new_version(stores.BASE)
     sealed = credentials.file.seal(data, 1 + len(data) % 2)
     before = disk.snapshot()
     try:
-        StoreReconciler(credentials, lambda _merge: None).reconcile_with_host(sealed, None)
+        IdentityStoreReconciler(credentials, lambda _merge: None).reconcile_with_host(sealed, None)
     except Refusal:
         assert disk.snapshot() == before
     else:

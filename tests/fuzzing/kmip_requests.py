@@ -7,10 +7,10 @@ from keystead.errors import KmipError
 from tests import kmip_messages as kmip
 from tests.simulators.kmip_objects import MemoryKmipService
 
-_NAME, _KEY, _DATA = kmip.attribute("Name", "a"), kmip.identify("0"), ttlv.byte_string(Tag.DATA, bytes(16))
+_NAME, _KEY, _DATA = kmip.attribute("Name", "a"), kmip.identify("0"), ttlv.build_byte_string_item(Tag.DATA, bytes(16))
 _IV, _TAG = (
-    ttlv.byte_string(Tag.IV_COUNTER_NONCE, bytes(16)),
-    ttlv.byte_string(Tag.AUTHENTICATED_ENCRYPTION_TAG, bytes(16)),
+    ttlv.build_byte_string_item(Tag.IV_COUNTER_NONCE, bytes(16)),
+    ttlv.build_byte_string_item(Tag.AUTHENTICATED_ENCRYPTION_TAG, bytes(16)),
 )
 _FIRST_OBJECT = kmip.encode_request(kmip.create(_NAME))
 _BATCHES = (
@@ -18,7 +18,11 @@ _BATCHES = (
     [kmip.create_key_pair(kmip.attribute("Name", "b"))],
     [kmip.register(kmip.PASSWORD, b"secret", kmip.attribute("x-a", "b"))],
     [kmip.register(kmip.AES_256, bytes(32))],
-    [kmip.operation(Operation.LOCATE, ttlv.integer(Tag.OFFSET_ITEMS, 0), _NAME, kmip.attribute("Initial Date", 1))],
+    [
+        kmip.operation(
+            Operation.LOCATE, ttlv.build_integer_item(Tag.OFFSET_ITEMS, 0), _NAME, kmip.attribute("Initial Date", 1)
+        )
+    ],
     [kmip.operation(Operation.GET_ATTRIBUTES, _KEY, *kmip.name_attributes("Digest", "State"))],
     [kmip.operation(Operation.ADD_ATTRIBUTE, _KEY, kmip.attribute("Name", "b"))],
     [kmip.operation(Operation.MODIFY_ATTRIBUTE, _KEY, kmip.attribute("Name", "b"))],
@@ -26,7 +30,7 @@ _BATCHES = (
     [kmip.operation(Operation.ACTIVATE, _KEY), kmip.revoke("0", code=2), kmip.operation(Operation.DESTROY, _KEY)],
     [kmip.operation(Operation.ENCRYPT, _KEY, kmip.cipher_parameters(CipherMode.CBC, Padding.PKCS5), _DATA, _IV)],
     [kmip.operation(Operation.DECRYPT, _KEY, kmip.cipher_parameters(CipherMode.GCM), _DATA, _IV, _TAG)],
-    [kmip.operation(Operation.QUERY, ttlv.enumeration(Tag.QUERY_FUNCTION, 1))],
+    [kmip.operation(Operation.QUERY, ttlv.build_enumeration_item(Tag.QUERY_FUNCTION, 1))],
     [kmip.operation(Operation.DISCOVER_VERSIONS, messages.V1_4.to_item())],
 )
 SEEDS = tuple(kmip.encode_request(*batch) for batch in _BATCHES)

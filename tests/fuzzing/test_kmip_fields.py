@@ -22,7 +22,7 @@ def vary(structure):
         if field.type is ItemType.STRUCTURE:
             replacements += [(varied,) for varied in vary(field)]
         for fields in replacements:
-            yield ttlv.structure(
+            yield ttlv.build_structure_item(
                 structure.tag, *structure.fields[:position], *fields, *structure.fields[position + 1 :]
             )
 

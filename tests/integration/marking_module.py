@@ -9,7 +9,7 @@ import os
 import sys
 from pathlib import Path
 
-from keystead.bootstrap.security_module import serve_with_randomness
+from keystead.bootstrap.security_module import run_module
 from keystead.host.config.schema import ModuleConfiguration
 from keystead.host.config.toml_io import load
 from keystead.primitives.randomness import SystemRandomness
@@ -48,4 +48,4 @@ def compute_secret_byte(number: int, index: int) -> int:
 
 if __name__ == "__main__":
     os.chdir(sys.argv[1])
-    serve_with_randomness(load(Path("module.toml"), ModuleConfiguration), MarkingRandomness())
+    run_module(load(Path("module.toml"), ModuleConfiguration), MarkingRandomness())

@@ -10,7 +10,7 @@ import signal
 import sys
 from pathlib import Path
 
-from keystead.bootstrap.security_module import serve_with_randomness
+from keystead.bootstrap.security_module import run_module
 from keystead.host.config.schema import ModuleConfiguration
 from keystead.host.config.toml_io import load
 from keystead.primitives.randomness import SystemRandomness
@@ -20,7 +20,7 @@ def run(configuration: ModuleConfiguration) -> int:
     """Run the module once and return its wait status."""
     module = os.fork()
     if module == 0:
-        serve_with_randomness(configuration, SystemRandomness())
+        run_module(configuration, SystemRandomness())
         sys.exit()
     print(module, flush=True)  # noqa: T201 -- the test reads it
     _, status = os.waitpid(module, 0)

@@ -16,14 +16,14 @@ from keystead.core.domain import change_request
 from keystead.core.domain.change_request import AddDomainKey, ApprovedRequest, ChangeRequest
 from keystead.core.domain.domain_token import hash_token
 from keystead.core.domain.state import Permission
-from keystead.core.protocols.coordination import InstallTokenRequest, sign_install_token_request
+from keystead.core.protocols.coordination import InstallDomainTokenRequest, sign_request_to_install_token
 from keystead.core.protocols.module_session.messages import DomainTokenResponse, Propose
 from keystead.errors import PeerUnavailable
 from keystead.host.config.schema import CoordinatorConfiguration, ModuleConfiguration
 from keystead.host.config.toml_io import dump
 from keystead.host.system import HostClock, HostDisk
 from keystead.identifiers import DomainId
-from keystead.persistence.domain_directory import DomainDirectory, publish_genesis
+from keystead.persistence.domain_directory import DomainDirectory, publish_genesis_document
 from keystead.persistence.sqlite import connect_to_read, upgrade
 from keystead.primitives.openssh import OperatorKey
 from keystead.primitives.randomness import SystemRandomness
@@ -97,25 +97,25 @@ class Host:
         clients = {name: ModuleClient(UnixNetwork(), address(name), self.randomness) for name in MODULES}
         async with keep_connected(*clients.values()):
             genesis = await create_domain(clients, (self.founder, self.carrier), self.pin, HostClock(), self.randomness)
-        publish_genesis(HostDisk(Path("domain")), genesis)
+        publish_genesis_document(HostDisk(Path("domain")), genesis)
         upgrade(Path("repository.sqlite"))
         self.start(COORDINATOR)
 
-    async def request(self) -> InstallTokenRequest:
+    async def request(self) -> InstallDomainTokenRequest:
         """Return a signed request to install another domain key."""
         domain = DomainDirectory(HostDisk(Path("domain")), self.domain)
         newest = self.domain if domain.token is None else hash_token(domain.token)
         expires = HostClock().now() + 600_000
         request = change_request.CODEC.encode(
-            ChangeRequest(self.domain, newest, AddDomainKey(), expires, self.randomness.token(16))
+            ChangeRequest(self.domain, newest, AddDomainKey(), expires, self.randomness.generate_bytes(16))
         )
         ada = self.founder.to_operator().id
         approved = ApprovedRequest(request, (change_request.sign_request(request, ada, self.founder.key),))
         client = ModuleClient(UnixNetwork(), address(MODULES[0]), self.randomness)
         async with keep_connected(client):
-            answer = await client.control(Propose(change_request.APPROVED_REQUEST_CODEC.encode(approved)))
+            answer = await client.send_admin_request(Propose(change_request.APPROVED_REQUEST_CODEC.encode(approved)))
         assert isinstance(answer, DomainTokenResponse)
-        return sign_install_token_request(answer.token, ada, self.founder.key)
+        return sign_request_to_install_token(answer.token, ada, self.founder.key)
 
     @property
     def domain(self) -> DomainId:

@@ -23,13 +23,13 @@ from keystead.core.domain.change_request import (
 )
 from keystead.core.domain.state import Permission
 from keystead.core.protocols import links
-from keystead.core.protocols.coordination import InstallTokenRequest, sign_install_token_request
+from keystead.core.protocols.coordination import InstallDomainTokenRequest, sign_request_to_install_token
 from keystead.core.protocols.module_session.messages import DomainTokenResponse, Propose
 from keystead.host.config.schema import CoordinatorConfiguration, LinkConfiguration, LinkPeer, ModuleConfiguration
 from keystead.host.config.toml_io import dump
 from keystead.host.system import HostClock, HostDisk
 from keystead.identifiers import DomainId
-from keystead.persistence.domain_directory import DomainDirectory, publish_genesis
+from keystead.persistence.domain_directory import DomainDirectory, publish_genesis_document
 from keystead.primitives.openssh import OperatorKey
 from keystead.primitives.randomness import SystemRandomness
 from keystead.transport.clients.coordinator_client import install_domain_token
@@ -83,7 +83,7 @@ class Hosts:
                 {"module-1": client}, (*FOUNDERS.values(),), self.pin, HostClock(), RANDOMNESS
             )
         for host in "ab":
-            publish_genesis(HostDisk(Path(host, "domain"), public=True), genesis)
+            publish_genesis_document(HostDisk(Path(host, "domain"), public=True), genesis)
         coordinator = self.start(
             "coordinator",
             "coordinator",
@@ -109,20 +109,20 @@ class Hosts:
         link = self.start("link", f"link-{name}", configuration)
         return link, logged(link, "link_started")["port"]
 
-    async def request(self, change: DomainChange, module: str) -> InstallTokenRequest:
+    async def request(self, change: DomainChange, module: str) -> InstallDomainTokenRequest:
         """Return a change as a token that a module made, signed for the coordinator."""
         directory = DomainDirectory(HostDisk(Path("b/domain")), self.domain)
         expires = HostClock().now() + 600_000
         request = change_request.CODEC.encode(
-            ChangeRequest(self.domain, directory.hash, change, expires, RANDOMNESS.token(16))
+            ChangeRequest(self.domain, directory.hash, change, expires, RANDOMNESS.generate_bytes(16))
         )
         ada = FOUNDERS["ada"]
         approved = ApprovedRequest(request, (change_request.sign_request(request, ada.to_operator().id, ada.key),))
         client = ModuleClient(UnixNetwork(), module, RANDOMNESS)
         async with keep_connected(client):
-            answer = await client.control(Propose(change_request.APPROVED_REQUEST_CODEC.encode(approved)))
+            answer = await client.send_admin_request(Propose(change_request.APPROVED_REQUEST_CODEC.encode(approved)))
         assert isinstance(answer, DomainTokenResponse)
-        return sign_install_token_request(answer.token, ada.to_operator().id, ada.key)
+        return sign_request_to_install_token(answer.token, ada.to_operator().id, ada.key)
 
 
 def logged(process: subprocess.Popen[bytes], event: str) -> dict:

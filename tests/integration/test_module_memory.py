@@ -23,8 +23,8 @@ from keystead.core.protocols.module_session.work import (
 )
 from keystead.core.tokens.ciphertext_blob import CiphertextBlob
 from keystead.host.system import HostClock
-from keystead.primitives.labels import Label
-from keystead.primitives.sealing import derive
+from keystead.primitives.labels import DomainSeparationLabel
+from keystead.primitives.sealing import derive_key_material
 from tests.effort import choose_repetitions
 from tests.integration.marking_module import MASK, MASKED_MARK, SECRET_BYTES, compute_secret_byte
 from tests.integration.process_host import ProcessHost, running_process_domain
@@ -146,7 +146,7 @@ def _customer_key(blob: CiphertextBlob, material_id: bytes) -> bytes:
     """Return the key material that has this material id."""
     for number in range(1, 10 * KEYS):
         derived = bytearray(SECRET_BYTES)
-        derive(_secret(number), Label.KEY_MATERIAL_ID, blob.key_id.encode(), derived)
+        derive_key_material(_secret(number), DomainSeparationLabel.KEY_MATERIAL_ID, blob.key_id.encode(), derived)
         if derived == material_id:
             return _secret(number)
     raise AssertionError("no secret of the module has this material id")
@@ -165,13 +165,13 @@ def _used(answers: list[dict[str, str]]) -> list[tuple[bytes, bytes]]:
 def _derived_key(customer_key: bytes, nonce: bytes) -> bytes:
     """Return the key that was derived for one message."""
     derived = bytearray(2 * SECRET_BYTES)
-    derive(customer_key, Label.CUSTOMER_CIPHERTEXT, nonce, derived)
+    derive_key_material(customer_key, DomainSeparationLabel.CUSTOMER_CIPHERTEXT, nonce, derived)
     return bytes(derived[:SECRET_BYTES])
 
 
 HOLDER = """
-from keystead.primitives.sealing import prepare_key
-ready = prepare_key(bytes(range(32)))
+from keystead.primitives.sealing import prepare_key_for_derivation
+ready = prepare_key_for_derivation(bytes(range(32)))
 input("ready\\n")
 del ready
 input("gone\\n")

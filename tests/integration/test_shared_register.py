@@ -70,11 +70,11 @@ class Installation:
         """Add a host, and run its service."""
         key = OperatorKey.generate(SystemRandomness(), name)
         HostDisk(self.folder / name).write("operator_key", key.dump())
-        self.operators[name] = Operator.from_public_key(name, key.public, frozenset({Permission.VOUCH}))
+        self.operators[name] = Operator.from_public_key(name, key.public_key, frozenset({Permission.VOUCH}))
         self.change(AddOperator(self.operators[name]))
         service = OperatorKey.generate(SystemRandomness(), name)
         HostDisk(self.folder / f"{name}-keystores").write("operator_key", service.dump())
-        HostDisk(self.folder / f"{name}-keystores").write("operator_key.pub", service.public_line.encode())
+        HostDisk(self.folder / f"{name}-keystores").write("operator_key.pub", service.openssh_public_key.encode())
         self.configure(name, *others)
         with self.serving("authentication", name):
             self.until((self.folder / f"{name}.sock").exists)

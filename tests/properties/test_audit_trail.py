@@ -19,10 +19,10 @@ from keystead.core.audit.blocks import (
 from keystead.core.audit.events import build_cloudtrail_event
 from keystead.core.audit.reading import TrailReader
 from keystead.core.audit.writing import AuditTrail
-from keystead.core.protocols.proof import IdentityPolicyClaims, SharedClaims, encode_shared_claims
+from keystead.core.protocols.proof import CallerClaims, IdentityPolicyClaims, encode_caller_claims
 from keystead.errors import Refusal
 from keystead.primitives.digest import sha256
-from keystead.primitives.labels import Label
+from keystead.primitives.labels import DomainSeparationLabel
 from tests.simulators.audit_trails import make_audit_block
 from tests.simulators.parties import module
 from tests.simulators.simulated_host import MemoryLog
@@ -51,8 +51,8 @@ anything = st.recursive(
 )
 contexts = st.dictionaries(short | st.sampled_from(["aws:userid", "aws:tokenissuetime"]), short, max_size=3)
 attached = st.none() | st.builds(IdentityPolicyClaims, short, short, st.just(()), short, st.just(()))
-standings = st.builds(SharedClaims, short, short, short, short, st.just(bytes(16)), contexts, attached).map(
-    encode_shared_claims
+standings = st.builds(CallerClaims, short, short, short, short, st.just(bytes(16)), contexts, attached).map(
+    encode_caller_claims
 )
 few = st.integers(0, 2) | st.integers(0, 3)
 uses = st.builds(
@@ -108,11 +108,11 @@ def test_inserted_or_overwritten_bytes_are_detected(strange: bytes, place: int, 
 @given(st.lists(anything | frames, max_size=3))
 def test_correctly_linked_blocks_with_any_content_are_read_or_refused(contents: list[object]) -> None:
     """An error is always typed."""
-    public = SIGNING.public
+    public = SIGNING.public_key
     part, digest = encode_block(
         ModuleAuditFileHeader(1, public.ed25519, public.mldsa65, 1, 0, INITIAL_CHAIN_DIGEST),
         INITIAL_CHAIN_DIGEST,
-        SIGNING.derive_mac(Label.AUDIT_TRAIL_TAG),
+        SIGNING.derive_mac(DomainSeparationLabel.AUDIT_TRAIL_TAG),
     )
     for one in contents:
         content = msgpack.encode(one)

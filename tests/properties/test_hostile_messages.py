@@ -19,9 +19,9 @@ from keystead.core.protocols import links
 from keystead.core.protocols.authentication import (
     AuthenticationBatch,
     AuthenticationRequest,
+    AuthenticationResultBatch,
     Challenge,
     ChallengeResponse,
-    VerdictBatch,
     decode_message_to_authentication_service,
     decode_message_to_front_end,
     encode,
@@ -30,7 +30,7 @@ from keystead.core.protocols.coordination import REQUEST_CODEC, RESPONSE_CODEC
 from keystead.core.protocols.proof import AuthenticationProofIssuer
 from keystead.errors import FormatError
 from keystead.identifiers import DomainId, OperatorId, Region
-from keystead.primitives.labels import Label
+from keystead.primitives.labels import DomainSeparationLabel
 from keystead.primitives.openssh import OperatorKey
 from keystead.services.authentication.authenticator import AuthenticationProofKey, Authenticator
 from keystead.services.authentication.handover import IdentityStorePeerHandler
@@ -49,11 +49,11 @@ from tests.simulators.simulated_host import SeededRandomness, SimProcess
 
 T = TypeVar("T")
 KEY = OperatorKey.generate(SeededRandomness(1, "front end"), "front end")
-FRONT_END = Operator.from_public_key("front-end", KEY.public, frozenset({Permission.SERVE}))
+FRONT_END = Operator.from_public_key("front-end", KEY.public_key, frozenset({Permission.SERVE}))
 OTHER_KEY = OperatorKey.generate(SeededRandomness(2, "coordinator"), "coordinator")
-COORDINATOR = Operator.from_public_key("coordinator", OTHER_KEY.public, frozenset({Permission.CARRY}))
+COORDINATOR = Operator.from_public_key("coordinator", OTHER_KEY.public_key, frozenset({Permission.CARRY}))
 STRANGER_KEY = OperatorKey.generate(SeededRandomness(3, "stranger"), "stranger")
-STRANGER = Operator.from_public_key("stranger", STRANGER_KEY.public, frozenset({Permission.SERVE}))
+STRANGER = Operator.from_public_key("stranger", STRANGER_KEY.public_key, frozenset({Permission.SERVE}))
 OPERATORS = {operator.id: operator for operator in (FRONT_END, COORDINATOR)}
 
 values = st.recursive(
@@ -125,7 +125,7 @@ def authentication_connection(*, introduced: bool) -> tuple[ClientConnection, Re
     credentials: Any = SimpleNamespace(find=lambda *_: None)
     authenticator = Authenticator(credentials, frozenset({Region("us-east-1")}), dice)
     voucher = AuthenticationProofKey(AuthenticationProofIssuer(bytes(32)), b"token", 0)
-    vouching = SimpleNamespace(get_proof_keys=lambda: {"us-east-1": voucher}, get_tokens=lambda: (b"token",))
+    vouching = SimpleNamespace(get_proof_keys=lambda: {"us-east-1": voucher}, get_session_tokens=lambda: (b"token",))
     state: Any = SimpleNamespace(find_operator=OPERATORS.get)
     clock: Any = SimpleNamespace(now=lambda: 1_767_225_600_000)
     keys = (SealingKey(1, bytes(32)),)
@@ -148,7 +148,9 @@ def challenge_of(channel: RecordingChannel) -> bytes:
 
 def introduction(operator: Operator, key: OperatorKey, nonce: bytes) -> bytes:
     """Return an operator's response to the challenge."""
-    return encode(ChallengeResponse(operator.id, key.sign_ed25519(Label.AUTHENTICATION_CHALLENGE, nonce)))
+    return encode(
+        ChallengeResponse(operator.id, key.sign_ed25519(DomainSeparationLabel.AUTHENTICATION_CHALLENGE, nonce))
+    )
 
 
 DECODERS = [
@@ -187,7 +189,7 @@ def test_each_request_of_a_batch_gets_its_own_verdict(asked: list[Authentication
     connection, channel = authentication_connection(introduced=True)
     connection.on_channel_message(encode(AuthenticationBatch(7, tuple(asked))))
     verdicts = decode_message_to_front_end(channel.sent[-1])
-    assert isinstance(verdicts, VerdictBatch)
+    assert isinstance(verdicts, AuthenticationResultBatch)
     assert len(verdicts.verdicts) == len(asked)
     assert not channel.closed
 
@@ -346,7 +348,7 @@ def test_a_stream_is_split_into_the_same_messages_however_it_arrives(sent: list[
 
 
 @given(
-    messages | st.just(links.OPENING_MESSAGE_CODEC.encode(links.DomainDocumentSyncRequest(DomainId(bytes(32))))),
+    messages | st.just(links.OPENING_MESSAGE_CODEC.encode(links.StartDomainSyncRequest(DomainId(bytes(32))))),
     st.binary(max_size=40),
     st.integers(1, 9),
 )

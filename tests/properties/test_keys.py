@@ -10,8 +10,8 @@ from keystead.core.keys.attachments import KeyAlias, KeyTag, decode_aliases, dec
 from keystead.core.keys.metadata import (
     KeyMetadata,
     KeyVersion,
+    LastUseOfKeyVersion,
     MultiRegionState,
-    OldKeyVersionLastUse,
     ReplayProtectionEntry,
     decode_metadata,
     encode_metadata,
@@ -56,7 +56,7 @@ def heads(draw: st.DrawFn) -> KeyMetadata:
     )
     return KeyMetadata(
         format=3 if used else 2 if left else 1,
-        old_uses=(OldKeyVersionLastUse(1, draw(st.integers(1, 2**40)), "Decrypt", draw(DIGESTS)[:16]),) if used else (),
+        old_uses=(LastUseOfKeyVersion(1, draw(st.integers(1, 2**40)), "Decrypt", draw(DIGESTS)[:16]),) if used else (),
         left_under=draw(st.binary(min_size=16, max_size=16)) if left else None,
         account=AccountId(draw(st.from_regex(r"\A[0-9]{12}\Z"))),
         region=Region("eu-central-1"),

@@ -6,7 +6,7 @@ from typing import Any
 from hypothesis import given
 from hypothesis import strategies as st
 
-from keystead.core.policy.budget import Budget
+from keystead.core.policy.budget import PolicyEvaluationBudget
 from keystead.core.policy.compiled import CompiledPolicy, compile_policy
 from keystead.core.policy.condition_keys import ConditionValue
 from keystead.core.policy.document import PolicyKind, parse_policy
@@ -267,8 +267,10 @@ def for_tenants(draw: st.DrawFn) -> Json:
 def test_indexed_statements_decide_like_a_linear_search(written: list[Json], asked: EvaluationRequest) -> None:
     """Statements are indexed by the values that they require."""
     policy = key_policy(*written)
-    named, _ = policy.select(asked.action, Budget()).allows.match(asked, Budget(), PrincipalMatch.DIRECT)
-    assert named == max(one.match_request(asked, Budget()) for one in policy.statements)
+    named, _ = policy.get_statements_for_action(asked.action, PolicyEvaluationBudget()).allows.match(
+        asked, PolicyEvaluationBudget(), PrincipalMatch.DIRECT
+    )
+    assert named == max(one.match_request(asked, PolicyEvaluationBudget()) for one in policy.statements)
 
 
 @given(*WORLD)
@@ -352,4 +354,4 @@ def test_the_fast_pattern_matcher_agrees_with_the_definition(written: str, text:
             return matches(parts[1:], rest) or (bool(rest) and matches(parts, rest[1:]))
         return bool(rest) and parts[0] in ("?", rest[0]) and matches(parts[1:], rest[1:])
 
-    assert compile_matcher(parse_pattern(written))(text, Budget()) == matches(written, text)
+    assert compile_matcher(parse_pattern(written))(text, PolicyEvaluationBudget()) == matches(written, text)

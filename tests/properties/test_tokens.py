@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from keystead.core.domain import change_request, domain_token, genesis, promise, succession
 from keystead.core.domain.change_request import AddDomainKey
-from keystead.core.domain.promise import InstallPromise
+from keystead.core.domain.promise import PromiseToInstallDomainToken
 from keystead.core.domain.quorum import OperatorThreshold, QuorumRules, Rule, RuleThreshold, check_rules, require_quorum
 from keystead.core.encoding import DocumentCodec
 from keystead.core.protocols import coordination
@@ -21,21 +21,27 @@ from keystead.core.tokens.envelope import Envelope, SealedContentType, join_leng
 from keystead.errors import FormatError, QuorumNotMet, Refusal, UnsatisfiableRule
 from keystead.identifiers import AccountId, DomainKeyId, KeyId, OperatorId, Region
 from keystead.services.security_module.requests import sessions as operator_key_token
-from keystead.services.security_module.requests.sessions import SessionClaims, pack_token_content, unpack_claims
+from keystead.services.security_module.requests.sessions import (
+    SessionClaims,
+    encode_session_token_plaintext,
+    unpack_claims,
+)
 from tests.simulators.parties import FIXED_NOW_MS, Parties, make_quorum_rule, person
 
 ADA = person("ada")
 PARTIES = Parties([ADA], ["module-1"], QuorumRules(make_quorum_rule(1, ADA)))
 REQUEST = PARTIES.request(AddDomainKey())
 TOKEN = PARTIES.token(REQUEST, ADA)
-PROMISE = promise.CODEC.encode(InstallPromise(bytes(32), bytes(32), bytes(32), bytes(16), b"signature"))
+PROMISE = promise.PROMISE_TO_INSTALL_CODEC.encode(
+    PromiseToInstallDomainToken(bytes(32), bytes(32), bytes(32), bytes(16), b"signature")
+)
 DOCUMENTS: dict[str, tuple[bytes, DocumentCodec[msgspec.Struct]]] = {
-    "genesis": (PARTIES.genesis, genesis.CODEC),  # type: ignore[dict-item]
-    "genesis body": (genesis.CODEC.decode(PARTIES.genesis).body, genesis.BODY_CODEC),  # type: ignore[dict-item]
+    "genesis": (PARTIES.genesis, genesis.GENESIS_DOCUMENT_CODEC),  # type: ignore[dict-item]
+    "genesis body": (genesis.GENESIS_DOCUMENT_CODEC.decode(PARTIES.genesis).body, genesis.BODY_CODEC),  # type: ignore[dict-item]
     "change request": (REQUEST, change_request.CODEC),  # type: ignore[dict-item]
     "domain token": (TOKEN, domain_token.CODEC),  # type: ignore[dict-item]
     "domain token body": (domain_token.CODEC.decode(TOKEN).body, domain_token.BODY_CODEC),  # type: ignore[dict-item]
-    "promise": (PROMISE, promise.CODEC),  # type: ignore[dict-item]
+    "promise": (PROMISE, promise.PROMISE_TO_INSTALL_CODEC),  # type: ignore[dict-item]
 }
 Bytes16 = st.binary(min_size=16, max_size=16)
 UUIDS = st.uuids().map(str)
@@ -111,7 +117,7 @@ def test_a_document_that_is_too_long_or_too_deep_is_refused() -> None:
 def test_an_edited_token_is_refused_with_a_typed_error(start: int, put: bytes) -> None:
     changed = TOKEN[:start] + put + TOKEN[start + len(put) :]
     try:
-        successor = succession.verify_next_token(PARTIES.state, PARTIES.hash, changed, FIXED_NOW_MS)
+        successor = succession.verify_next_domain_token(PARTIES.state, PARTIES.hash, changed, FIXED_NOW_MS)
     except Refusal:
         assert changed != TOKEN
     else:
@@ -191,14 +197,14 @@ def test_an_operator_key_token_survives_encoding_and_decoding(
     session_key: bytes, operator: bytes, times: tuple[int, int]
 ) -> None:
     claims = SessionClaims(OperatorId(operator), *times)
-    packed = pack_token_content(session_key, claims)
+    packed = encode_session_token_plaintext(session_key, claims)
     assert (unpack_claims(packed), bytes(packed[: operator_key_token.SESSION_KEY_BYTES])) == (claims, session_key)
 
 
 @given(st.binary(max_size=80))
 def test_any_bytes_are_canonical_claims_or_refused(garbage: bytes) -> None:
     with contextlib.suppress(FormatError):
-        assert pack_token_content(garbage[:32], unpack_claims(garbage)) == garbage
+        assert encode_session_token_plaintext(garbage[:32], unpack_claims(garbage)) == garbage
 
 
 @pytest.mark.parametrize("codec", [coordination.REQUEST_CODEC, coordination.RESPONSE_CODEC], ids=["request", "answer"])

@@ -73,7 +73,7 @@ class Operators:
     async def _try(
         self, client: ModuleClient, randomness: SeededRandomness, change: DomainChange | None, dropping: bytes
     ) -> None:
-        answer = await client.control(
+        answer = await client.send_admin_request(
             Propose(approve_change(self._at, change or await self._drop(dropping), randomness))
         )
         assert isinstance(answer, DomainTokenResponse)
@@ -85,7 +85,7 @@ class Operators:
         await self._ordered(RotationAction.WAIVE_BACKUP, lambda status: not status.obstacles)
         offers = []
         for client in self._clients:
-            answer = await client.control(MakeOffer(domain_key))
+            answer = await client.send_admin_request(MakeOffer(domain_key))
             assert isinstance(answer, ProposedSealingKeyResponse)
             assert client.greeting is not None
             offers.append((client.greeting.module, answer.offer))
@@ -120,7 +120,9 @@ def approve_change(at: Installation, change: DomainChange, randomness: SeededRan
     """Return a request for a change of the published state, signed by a quorum."""
     view = at.published()
     expires = at.clocks["tools"].now() + REQUEST_LIFETIME_MS
-    request = change_request.CODEC.encode(ChangeRequest(view.domain, view.hash, change, expires, randomness.token(16)))
+    request = change_request.CODEC.encode(
+        ChangeRequest(view.domain, view.hash, change, expires, randomness.generate_bytes(16))
+    )
     signatures = [
         change_request.sign_request(request, founder.to_operator().id, founder.key)
         for founder in at.founders

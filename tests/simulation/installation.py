@@ -17,7 +17,7 @@ from keystead.core.domain.state import Permission
 from keystead.core.format_level import MAX_SUPPORTED_FORMAT_LEVEL
 from keystead.core.keys.record import KeyChange
 from keystead.core.operations.table import REQUEST_QUOTAS
-from keystead.core.protocols.coordination import sign_install_token_request
+from keystead.core.protocols.coordination import sign_request_to_install_token
 from keystead.core.request_ids import RequestIdGenerator
 from keystead.core.tokens.envelope import Envelope, SealedContentType
 from keystead.identifiers import AccountId, DomainId, Region
@@ -25,15 +25,20 @@ from keystead.key_requests.admission import AdmissionController
 from keystead.key_requests.execution import KeyStoreRelay, RequestExecutor
 from keystead.key_requests.location import RecordLocator
 from keystead.key_requests.records_cache import RecordsCache
-from keystead.persistence.domain_directory import DomainDirectory, DomainDocuments, poll_for_new_tokens, publish_genesis
+from keystead.persistence.domain_directory import (
+    DomainDirectory,
+    DomainTokenFiles,
+    poll_for_new_domain_tokens,
+    publish_genesis_document,
+)
 from keystead.primitives.openssh import OperatorKey, verify_sshsig
 from keystead.services.authentication.authenticator import Authenticator
 from keystead.services.authentication.credentials import CredentialStore
 from keystead.services.authentication.handover import IdentityStorePeerHandler
-from keystead.services.authentication.server import ClientConnection, ModuleSessionProofKeySource
+from keystead.services.authentication.server import CachingMacKeyProvider, ClientConnection
 from keystead.services.authentication.storage_requests import StorageAuthorizer
 from keystead.services.coordinator.installation.coordinator import Coordinator
-from keystead.services.coordinator.installation.installer import Installer
+from keystead.services.coordinator.installation.installer import DomainTokenInstaller
 from keystead.services.coordinator.installation.ledger import DomainTokenChain
 from keystead.services.coordinator.server import OperatorConnection, RequestHandler
 from keystead.services.frontend.application import KmsApplication
@@ -41,12 +46,12 @@ from keystead.services.frontend.health import HealthCheck
 from keystead.services.security_module.event_log import EventLog
 from keystead.services.security_module.module import OperatingSystemInterfaces, SecurityModule
 from keystead.services.security_module.server import ModuleHandler
-from keystead.services.security_module.state.root_slot import FileRootSecretStorage
+from keystead.services.security_module.state.root_slot import RootSecretsInFiles
 from keystead.services.security_module.state.store import open_state_store
 from keystead.transport.clients.authentication_client import AuthenticationClient
 from keystead.transport.clients.coordinator_client import install_domain_token
 from keystead.transport.clients.key_store_client import KeyStoreClient
-from keystead.transport.modules.connected_modules import SessionOnlyModuleConnections
+from keystead.transport.modules.connected_modules import ModuleSessionWithoutRequests
 from keystead.transport.modules.module_client import ModuleClient
 from keystead.transport.modules.module_pool import ModulePool
 from keystead.transport.modules.session_keeper import OperatorIdentity
@@ -228,7 +233,7 @@ class Installation:
         randomness = SeededRandomness(self.seed, "tools")
         clock = self.clocks["tools"]
         encoded = await create_domain(clients, self.founders, self._pinned, clock, randomness)
-        publish_genesis(self.disks["domain"], encoded)
+        publish_genesis_document(self.disks["domain"], encoded)
         self.record_installed_states()
         await self.add_role(COORDINATOR, self._coordinator)
         token = await propose_first_domain_key(clients[MODULES[0]], encoded, self.founders, clock, randomness)
@@ -324,7 +329,10 @@ class Installation:
             for signature in body.approved.signatures:
                 if signature.operator == founder.to_operator().id:
                     verify_sshsig(
-                        founder.key.public, change_request.SSHSIG_NAMESPACE, body.approved.request, signature.signature
+                        founder.key.public_key,
+                        change_request.SSHSIG_NAMESPACE,
+                        body.approved.request,
+                        signature.signature,
                     )
                     found.add(founder.name)
         return frozenset(found)
@@ -364,7 +372,7 @@ class Installation:
 
     async def _module(self, process: SimProcess, clock: SimClock, randomness: SeededRandomness) -> None:
         disk = PoweredDisk(self.disks[process.name], process)
-        state_store = open_state_store(FileRootSecretStorage(disk, randomness), disk, randomness)
+        state_store = open_state_store(RootSecretsInFiles(disk, randomness), disk, randomness)
         event_log = EventLog(_RecordingLogSink(self.history, process.name), clock)
         log = _WatchedLog(self.logs[process.name], self.history, self.loop)
         host = OperatingSystemInterfaces(clock, randomness, log, process.kill)
@@ -381,12 +389,14 @@ class Installation:
     async def _coordinator(self, process: SimProcess, clock: SimClock, randomness: SeededRandomness) -> None:
         view = self.view()
         ledger = DomainTokenChain(view.genesis, view.domain)
-        documents = DomainDocuments(PoweredDisk(self.disks["domain"], process))
+        documents = DomainTokenFiles(PoweredDisk(self.disks["domain"], process))
         tokens = SlowTokenRepository(self.tokens, self.network.latency)
         coordinator = Coordinator(ledger, tokens, self.keys, documents, clock, self._reported)
         network = self.network.of(process)
-        installers = [Installer(coordinator, network, name, clock, randomness, self._reported) for name in MODULES]
-        await coordinator.resume()
+        installers = [
+            DomainTokenInstaller(coordinator, network, name, clock, randomness, self._reported) for name in MODULES
+        ]
+        await coordinator.resume_token_installation()
         for installer in installers:
             process.start(installer.run())
         rotating = start_rotation(
@@ -408,28 +418,28 @@ class Installation:
     async def install(self, token: bytes) -> None:
         """Submit a token to the coordinator as alice, and return once it is installed."""
         alice = self.founders[0]
-        submission = sign_install_token_request(token, alice.to_operator().id, alice.key)
+        submission = sign_request_to_install_token(token, alice.to_operator().id, alice.key)
         await install_domain_token(self.network.of(self.tools), COORDINATOR, submission)
 
     async def _authentication(self, process: SimProcess, clock: SimClock, randomness: SeededRandomness) -> None:
         view = self.view()
         network = self.network.of(process)
         modules = [module for group in _split_local_and_remote(process.name, MODULES) for module in group]
-        session = SessionOnlyModuleConnections(network, modules, self._identity(process.name), view, clock, randomness)
+        session = ModuleSessionWithoutRequests(network, modules, self._identity(process.name), view, clock, randomness)
         credentials = CredentialStore(self.disks[AUTHENTICATION], randomness)
         authenticator = Authenticator(credentials, frozenset({REGION, OTHER_REGION}), randomness)
         storage = StorageAuthorizer(
             credentials,
             authenticator.signature_verifier,
-            lambda: credentials.store_without_identities.bucket_keys,
+            lambda: credentials.contents_without_identities.bucket_keys,
             [REGION, OTHER_REGION],
             randomness,
         )
-        vouching = ModuleSessionProofKeySource({REGION: session, OTHER_REGION: session})
+        vouching = CachingMacKeyProvider({REGION: session, OTHER_REGION: session})
         founder = self.founder(process.name)
         handover = IdentityStorePeerHandler(credentials, lambda: view.state, founder.to_operator().id, founder.key)
         process.start(session.run())
-        process.start(poll_for_new_tokens(view, lambda _: None))
+        process.start(poll_for_new_domain_tokens(view, lambda _: None))
         await network.listen(
             process.name,
             lambda: ClientConnection(authenticator, storage, vouching, lambda: view.state, handover, clock, randomness),
@@ -453,7 +463,7 @@ class Installation:
             authentication, admission, executions, health, RequestIdGenerator(randomness), self._failed
         )
         process.start(pool.run())
-        process.start(poll_for_new_tokens(view, lambda _: None))
+        process.start(poll_for_new_domain_tokens(view, lambda _: None))
         process.start(authentication.run())
         self._doors[process.name].opened(process, application)
 

@@ -9,13 +9,13 @@ from keystead.core.domain_key_rotation.repository import RewrapOutcome, RewrapRe
 from keystead.core.domain_key_rotation.rotation import RotationLimits
 from keystead.core.keys.record import KeyChange
 from keystead.core.ports import Clock, Network
-from keystead.services.coordinator.domain_key_rotation.machine_operator import MachineOperator
-from keystead.services.coordinator.domain_key_rotation.orders import RotationHandler
+from keystead.services.coordinator.domain_key_rotation.machine_operator import AutomaticChangeSubmitter
+from keystead.services.coordinator.domain_key_rotation.orders import RotationCommandHandler
 from keystead.services.coordinator.domain_key_rotation.rewrapping import Rewrapper, RewrapRateLimiter
 from keystead.services.coordinator.domain_key_rotation.rotator import RotationPolicy, RotationRepositories, Rotator
 from keystead.services.coordinator.installation.coordinator import Coordinator, EventLogger
-from keystead.services.coordinator.installation.ledger import DomainTokenChainView
-from keystead.transport.modules.frame_client import FrameClient
+from keystead.services.coordinator.installation.ledger import InstalledDomainView
+from keystead.transport.modules.frame_client import ModuleBatchClient
 from keystead.transport.modules.session_keeper import OperatorIdentity
 from tests.simulators.memory_keys import MemoryKeyRepository
 from tests.simulators.memory_rotations import MemoryRotationRepository
@@ -84,10 +84,10 @@ def start_rotation(
     clock: Clock,
     randomness: SeededRandomness,
     report: EventLogger,
-) -> RotationHandler:
+) -> RotationCommandHandler:
     """Start the rotation beside a coordinator, in its process; return its request handler."""
-    frame_client = FrameClient(
-        network, world.modules, identity, DomainTokenChainView(coordinator.ledger), clock, randomness
+    frame_client = ModuleBatchClient(
+        network, world.modules, identity, InstalledDomainView(coordinator.ledger), clock, randomness
     )
     slow_keys: Any = DelayingProxy(world.keys, world.latency)
     slow_rotations: Any = DelayingProxy(world.rotations, world.latency)
@@ -98,13 +98,13 @@ def start_rotation(
         coordinator,
         RotationRepositories(rotations=slow_rotations, remaining_keys=slow_keys, fence=slow_keys),
         rewrapping,
-        MachineOperator(identity, coordinator, frame_client, clock, randomness),
+        AutomaticChangeSubmitter(identity, coordinator, frame_client, clock, randomness),
         clock,
         report,
         RotationPolicy(limits=RotationLimits(), retirement_delay_ms=SESSION_RENEWAL_MS),
     )
     coordinator.check_installable = rotator.check_installation
-    handler = RotationHandler(coordinator.ledger, rotator, rewrapping, slow_rotations, frame_client)
-    for part in (frame_client.run(), rotator.run(), handler.collect_usage()):
+    handler = RotationCommandHandler(coordinator.ledger, rotator, rewrapping, slow_rotations, frame_client)
+    for part in (frame_client.run(), rotator.run(), handler.poll_domain_key_usage()):
         process.start(part)
     return handler

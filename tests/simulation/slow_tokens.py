@@ -3,7 +3,12 @@
 import asyncio
 from collections.abc import Callable
 
-from keystead.core.domain.installation import AcceptedToken, InstallationStage, TokenRepository, TokenSubmission
+from keystead.core.domain.installation import (
+    AcceptedDomainToken,
+    TokenInstallationStage,
+    TokenRepository,
+    TokenSubmission,
+)
 from keystead.identifiers import ModuleId
 from tests.simulators.memory_domain_tokens import MemoryTokenRepository
 
@@ -16,42 +21,42 @@ class SlowTokenRepository(TokenRepository):
         self._repository = repository
         self._latency = latency
 
-    async def save_submission(self, submission: TokenSubmission) -> None:
+    async def save_submitted_domain_token(self, submission: TokenSubmission) -> None:
         """Store a submission."""
         await self._pause()
         try:
-            await self._repository.save_submission(submission)
+            await self._repository.save_submitted_domain_token(submission)
         finally:
             await self._pause()
 
-    async def save_install_promise(self, token: bytes, member: ModuleId, promise: bytes) -> None:
+    async def save_promise_to_install_token(self, token: bytes, member: ModuleId, promise: bytes) -> None:
         """Store a promise."""
         await self._pause()
-        await self._repository.save_install_promise(token, member, promise)
+        await self._repository.save_promise_to_install_token(token, member, promise)
         await self._pause()
 
-    async def save_installation(self, token: bytes, member: ModuleId, now: int) -> None:
+    async def mark_token_installed_on_member(self, token: bytes, member: ModuleId, now: int) -> None:
         """Store an installation."""
         await self._pause()
-        await self._repository.save_installation(token, member, now)
+        await self._repository.mark_token_installed_on_member(token, member, now)
         await self._pause()
 
-    async def set_stage(self, token: bytes, stage: InstallationStage) -> None:
+    async def set_token_installation_stage(self, token: bytes, stage: TokenInstallationStage) -> None:
         """Store a stage."""
         await self._pause()
-        await self._repository.set_stage(token, stage)
+        await self._repository.set_token_installation_stage(token, stage)
         await self._pause()
 
-    async def save_abandonment_request(self, token: bytes, approved: bytes) -> None:
+    async def save_request_to_abandon_token(self, token: bytes, approved: bytes) -> None:
         """Store a request to abandon."""
         await self._pause()
-        await self._repository.save_abandonment_request(token, approved)
+        await self._repository.save_request_to_abandon_token(token, approved)
         await self._pause()
 
-    async def save_abandon_confirmation(self, token: bytes, member: ModuleId, release: bytes) -> None:
+    async def save_consent_to_abandon_token(self, token: bytes, member: ModuleId, release: bytes) -> None:
         """Store a release."""
         await self._pause()
-        await self._repository.save_abandon_confirmation(token, member, release)
+        await self._repository.save_consent_to_abandon_token(token, member, release)
         await self._pause()
 
     async def mark_abandoned(self, token: bytes) -> None:
@@ -60,15 +65,15 @@ class SlowTokenRepository(TokenRepository):
         await self._repository.mark_abandoned(token)
         await self._pause()
 
-    async def list_abandoned(self) -> list[AcceptedToken]:
+    async def list_abandoned_domain_tokens(self) -> list[AcceptedDomainToken]:
         """Return the abandoned tokens."""
         await self._pause()
-        return await self._repository.list_abandoned()
+        return await self._repository.list_abandoned_domain_tokens()
 
-    async def list_accepted(self) -> list[AcceptedToken]:
+    async def list_accepted_domain_tokens(self) -> list[AcceptedDomainToken]:
         """Return the accepted tokens."""
         await self._pause()
-        return await self._repository.list_accepted()
+        return await self._repository.list_accepted_domain_tokens()
 
     async def _pause(self) -> None:
         await asyncio.sleep(self._latency())

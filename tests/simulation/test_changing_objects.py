@@ -9,7 +9,7 @@ from urllib.parse import urlencode
 
 from msgspec.structs import replace
 
-from keystead.core.objects.amendments import METADATA_UPDATES_FORMAT_LEVEL
+from keystead.core.objects.amendments import MIN_FORMAT_LEVEL_FOR_METADATA_UPDATES
 from keystead.core.objects.data_keys import parse_tagging_document, render_tagging_document
 from keystead.core.objects.headers import KMS_KEY_HEADER
 from tests.effort import choose_repetitions, fresh_seed
@@ -184,9 +184,9 @@ def test_changes_of_objects_have_an_order():
     """Whoever writes, deletes, copies, tags, describes or rewraps at the same time."""
     with fresh_seed() as seed:
         for one in range(choose_repetitions(100, 20_000)):
-            assert is_explained(seed + one, METADATA_UPDATES_FORMAT_LEVEL), f"KEYSTEAD_SEED={seed + one}"
+            assert is_explained(seed + one, MIN_FORMAT_LEVEL_FOR_METADATA_UPDATES), f"KEYSTEAD_SEED={seed + one}"
 
 
 def test_the_object_store_alone_loses_changes():
     """As long as processes of version 0.2.0 may run: this also shows that the simulation finds such faults."""
-    assert not all(is_explained(seed, METADATA_UPDATES_FORMAT_LEVEL - 1) for seed in range(40))
+    assert not all(is_explained(seed, MIN_FORMAT_LEVEL_FOR_METADATA_UPDATES - 1) for seed in range(40))

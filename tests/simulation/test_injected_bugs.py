@@ -16,7 +16,7 @@ from keystead.key_requests.records_cache import RecordsCache
 from keystead.primitives.sealing import NONCE_BYTES
 from keystead.services.security_module.requests.rewrapping import RecordRewrapper
 from keystead.services.security_module.state.module_file import FILE_NAME, ModuleFile
-from keystead.services.security_module.state.root_slot import FileRootSecretStorage
+from keystead.services.security_module.state.root_slot import RootSecretsInFiles
 from keystead.services.security_module.vault.vault import DomainVault
 from tests.simulation import domain_change
 from tests.simulation.random_history import run_history
@@ -87,7 +87,7 @@ def marks_are_lost(patch: pytest.MonkeyPatch) -> None:
 
 def old_generations_stay(patch: pytest.MonkeyPatch) -> None:
     """A module keeps the earlier generations of its root secret."""
-    patch.setattr(FileRootSecretStorage, "destroy", lambda *_: None)
+    patch.setattr(RootSecretsInFiles, "destroy", lambda *_: None)
 
 
 def one_signature_is_enough(patch: pytest.MonkeyPatch) -> None:

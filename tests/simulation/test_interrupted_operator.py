@@ -26,7 +26,9 @@ def test_an_accepted_token_is_installed_after_the_operator_disconnects(moment: i
         await at.found()
         client = at.client_of(MODULES[0])
         running = at.tools.start(client.run())
-        answer = await client.control(Propose(approve_change(at, AddDomainKey(), SeededRandomness(moment, "operator"))))
+        answer = await client.send_admin_request(
+            Propose(approve_change(at, AddDomainKey(), SeededRandomness(moment, "operator")))
+        )
         assert isinstance(answer, DomainTokenResponse)
         at.network.delay = SLOW
         asking = asyncio.create_task(at.install(answer.token))

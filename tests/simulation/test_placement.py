@@ -5,8 +5,8 @@ from typing import Any
 
 import pytest
 
-from keystead.core.domain.change_request import ChangePlacement
-from keystead.core.domain.placement import Placement, PlacementAttributes
+from keystead.core.domain.change_request import ReplaceDomainAttributes
+from keystead.core.domain.placement import DomainAttributes, ModuleOrOperatorAttributes
 from keystead.identifiers import Region
 from tests.simulators.regions import FAR, NEAR, Regions
 
@@ -31,8 +31,8 @@ def regions() -> Regions:
 def demand(regions: Regions, region: Region, attributes: tuple[str, ...] = HERE) -> None:
     """Have a region demand the attributes of its modules, which all have them."""
     domain = regions.of[region].domain
-    parties = tuple(PlacementAttributes(one.id, HERE) for one in domain.state.members)
-    domain.change(ChangePlacement(Placement(required_of_modules=attributes, parties=parties)))
+    parties = tuple(ModuleOrOperatorAttributes(one.id, HERE) for one in domain.state.members)
+    domain.change(ReplaceDomainAttributes(DomainAttributes(required_of_modules=attributes, parties=parties)))
     regions.wait(0)  # sessions of the new version
 
 

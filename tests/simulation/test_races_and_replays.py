@@ -11,10 +11,16 @@ from random import Random
 import pytest
 
 from keystead.core.domain import domain_token, genesis, succession
-from keystead.core.domain.change_request import AbandonToken, AddDomainKey, DropDomainKey, RemoveMember, RetireDomainKey
+from keystead.core.domain.change_request import (
+    AbandonPendingDomainToken,
+    AddDomainKey,
+    DropDomainKey,
+    RemoveMember,
+    RetireDomainKey,
+)
 from keystead.core.domain.state import DomainState
-from keystead.core.domain.succession import VerifiedNextToken
-from keystead.core.protocols.coordination import InstallTokenRequest
+from keystead.core.domain.succession import VerifiedDomainToken
+from keystead.core.protocols.coordination import InstallDomainTokenRequest
 from keystead.core.protocols.module_session import messages
 from keystead.core.protocols.module_session.messages import Request, Response
 from keystead.errors import InstallationDenied, Refusal
@@ -27,23 +33,23 @@ ONE, OTHER = "one", "other"
 REPLAYS = 8
 
 
-async def attempt(world: CoordinationWorld, request: InstallTokenRequest, at: str) -> None:
+async def attempt(world: CoordinationWorld, request: InstallDomainTokenRequest, at: str) -> None:
     """Ask a coordinator to install a token, and wait for a while."""
     with suppress(InstallationDenied, TimeoutError):
         async with asyncio.timeout(4):
             await world.install(request, at)
 
 
-def token_hash(request: InstallTokenRequest) -> bytes:
+def token_hash(request: InstallDomainTokenRequest) -> bytes:
     """Return the hash of the token to install."""
     return domain_token.hash_token(request.token)
 
 
-async def abandon_token(world: CoordinationWorld, request: InstallTokenRequest, at: str) -> None:
+async def abandon_token(world: CoordinationWorld, request: InstallDomainTokenRequest, at: str) -> None:
     """Have a quorum abandon a token of version 1 at a coordinator, and wait until that is complete."""
     state = genesis.verify_genesis(world.domain.genesis)
     world.domain.founded = state, state.domain
-    approved = world.domain.approved(AbandonToken(token_hash(request), ()))
+    approved = world.domain.approved(AbandonPendingDomainToken(token_hash(request), ()))
     await world.operator.start(abandon_installation(world.network.of(world.operator), at, approved))
     while (await world.status(at)).in_flight is not None:  # noqa: ASYNC110 - as in ``until``
         await asyncio.sleep(0.1)
@@ -200,7 +206,7 @@ def opened(world: CoordinationWorld, host: ModuleHost) -> list[int]:
     state: DomainState = genesis.verify_genesis(world.domain.genesis)
     previous, found = state.domain, []
     for version, token in sorted(world.published.items()):
-        successor: VerifiedNextToken = succession.verify_next_token(state, previous, token, None)
+        successor: VerifiedDomainToken = succession.verify_next_domain_token(state, previous, token, None)
         state, previous = successor.state, successor.hash
         with suppress(Refusal):
             open_domain_keys(successor, host.module.identity.id, host.module.identity.sealing)

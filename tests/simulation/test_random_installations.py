@@ -10,7 +10,7 @@ from contextlib import suppress
 
 import pytest
 
-from keystead.core.domain.installation import InstallationStage
+from keystead.core.domain.installation import TokenInstallationStage
 from keystead.errors import KeysteadError
 from tests.simulators.coordination import CoordinationWorld, run_coordination_scenario
 from tests.simulators.simulated_host import SimProcess
@@ -86,14 +86,14 @@ def test_random_faults_neither_fork_the_domain_nor_lose_an_accepted_token(seed: 
         while world.loop.time() < TROUBLED_SECONDS:
             await asyncio.gather(inject_fault(world, dice, coordinators), request_change(world, dice))
         world.network.cut_chance = 0.0
-        accepted = await world.tokens.list_accepted()
+        accepted = await world.tokens.list_accepted_domain_tokens()
         await world.until(lambda: world.versions == [len(accepted)] * len(world.hosts))
         await world.until(lambda: len(world.published) == len(accepted))
         watching.cancel()
         with suppress(asyncio.CancelledError):
             await watching
-        kept = await world.tokens.list_accepted()
-        assert [one.stage for one in kept] == [InstallationStage.INSTALLED] * len(accepted)
+        kept = await world.tokens.list_accepted_domain_tokens()
+        assert [one.stage for one in kept] == [TokenInstallationStage.INSTALLED] * len(accepted)
         assert [world.published[version + 1] for version in range(len(kept))] == [one.token for one in kept]
         assert watcher.tokens.keys() == set(range(len(accepted) + 1))
 

@@ -46,7 +46,7 @@ class ArchivedModule:
 
     def accept(self) -> AuditExportConnection:
         """Return the module's end of a connection."""
-        key = None if self.archiver is None else self.archiver.public
+        key = None if self.archiver is None else self.archiver.public_key
         module = self.host.module
         return AuditExportConnection(
             module,
@@ -86,7 +86,7 @@ class ArchivedModule:
         for _ in range(count):
             self.use(2)
             self.wait()
-            self.host.module.trail.rotate_file_if_older(self.host.domain.clock.now())
+            self.host.module.trail.rotate_file_if_started_before(self.host.domain.clock.now())
 
     def restore(self) -> None:
         """Start the module again without its trail, as after it was restored from a backup."""

@@ -26,8 +26,8 @@ from keystead.errors import FormatError, Refusal, SealError
 from keystead.identifiers import DomainKeyId, KeyId, ModuleId
 from keystead.primitives import hpke, signatures, wrapping
 from keystead.primitives.hpke import RecipientKey
-from keystead.primitives.labels import Label
-from keystead.primitives.opening import open_key
+from keystead.primitives.labels import DomainSeparationLabel
+from keystead.primitives.opening import decrypt_secret
 from keystead.primitives.sealing import NONCE_BYTES, unseal
 from keystead.primitives.secret import Secret
 from keystead.services.security_module.state import module_file, root_slot
@@ -35,8 +35,8 @@ from tests.simulators.fixed_rsa_keys import check_once
 
 KEY_BYTES = 32
 _HEX_KEY_PATTERN = re.compile(rb"(?<![0-9a-f])[0-9a-f]{64}(?![0-9a-f])")
-_ESCROW_ENTRY_BYTES = root_slot.GENERATION_BYTES + KEY_BYTES
-_SEALED_HEADER_BYTES = 1 + root_slot.GENERATION_BYTES
+_ESCROW_ENTRY_BYTES = root_slot.SECRET_VERSION_NUMBER_BYTES + KEY_BYTES
+_SEALED_HEADER_BYTES = 1 + root_slot.SECRET_VERSION_NUMBER_BYTES
 _SEALING_KEY_SLICE = slice(signatures.PRIVATE_KEY_BYTES, signatures.PRIVATE_KEY_BYTES + hpke.PRIVATE_KEY_BYTES)
 _OFFERED_KEY_SLICE = slice(_SEALING_KEY_SLICE.stop, _SEALING_KEY_SLICE.stop + hpke.PRIVATE_KEY_BYTES)
 
@@ -75,7 +75,7 @@ class Attacker:
         for name, content in image.items():
             if name.startswith("root-slot"):
                 if with_root_slots:
-                    self.keys.add(content[root_slot.GENERATION_BYTES :])
+                    self.keys.add(content[root_slot.SECRET_VERSION_NUMBER_BYTES :])
             elif name == module_file.FILE_NAME:
                 self.files.add(content)
             else:
@@ -134,7 +134,9 @@ class Attacker:
         blob = CiphertextBlob.decode(ciphertext)
         for material in self.materials.get(blob.key_id, set()):
             try:
-                return unseal(material, Label.CUSTOMER_CIPHERTEXT, blob.nonce, blob.sealed, blob.build_aad({}))
+                return unseal(
+                    material, DomainSeparationLabel.CUSTOMER_CIPHERTEXT, blob.nonce, blob.sealed, blob.build_aad({})
+                )
             except SealError:
                 continue
         return None
@@ -155,9 +157,11 @@ class Attacker:
             except (Refusal, ValueError):
                 return
 
-    def _try_open(self, key: bytes, label: Label, nonce: bytes, sealed: bytes, aad: bytes) -> bytes | None:
+    def _try_open(
+        self, key: bytes, label: DomainSeparationLabel, nonce: bytes, sealed: bytes, aad: bytes
+    ) -> bytes | None:
         try:
-            with open_key(key, label, nonce, sealed, aad) as secret:
+            with decrypt_secret(key, label, nonce, sealed, aad) as secret:
                 return bytes(secret.view)
         except SealError:
             return None
@@ -184,7 +188,7 @@ class Attacker:
             )
             for key in [candidate for candidate in self.keys if self._is_new_attempt(content, candidate)]:
                 opened = self._try_open(
-                    key, Label.ROOT_SLOT, nonce, content[_SEALED_HEADER_BYTES + NONCE_BYTES :], header
+                    key, DomainSeparationLabel.ROOT_SLOT, nonce, content[_SEALED_HEADER_BYTES + NONCE_BYTES :], header
                 )
                 if opened is not None:
                     self._add_sealing_key(opened[_SEALING_KEY_SLICE])
@@ -209,7 +213,7 @@ class Attacker:
         for sealed in body.sealed_keys:
             key_id = DomainKeyId(sealed.id)
             aad = domain_token.build_sealed_key_aad(body.state.domain_id, body.state.version, key_id)
-            opened = self._try_open(random_key, Label.DOMAIN_KEY, sealed.nonce, sealed.sealed, aad)
+            opened = self._try_open(random_key, DomainSeparationLabel.DOMAIN_KEY, sealed.nonce, sealed.sealed, aad)
             if opened is not None:
                 self.keys.add(opened)
                 self.domain_keys.setdefault(key_id, set()).add(opened)
@@ -251,7 +255,7 @@ class Attacker:
         for key_id, binding, content in self.locked:
             for under in [candidate for candidate in self.keys if self._is_new_attempt(content, candidate)]:
                 nonce, sealed = content[:NONCE_BYTES], content[NONCE_BYTES:]
-                opened = self._try_open(under, Label.SUSPENDED_MATERIAL, nonce, sealed, binding)
+                opened = self._try_open(under, DomainSeparationLabel.SUSPENDED_MATERIAL, nonce, sealed, binding)
                 if opened is not None:
                     self.materials.setdefault(key_id, set()).add(opened)
 

@@ -5,7 +5,7 @@ from pathlib import Path
 
 from keystead.core.audit.blocks import AuditRecord, RecordBlock, encode_audited_claims
 from keystead.core.audit.writing import AuditTrail
-from keystead.core.protocols.proof import IdentityPolicyClaims, SharedClaims
+from keystead.core.protocols.proof import CallerClaims, IdentityPolicyClaims
 from keystead.host.system import HostLog
 from keystead.identifiers import OperatorId, key_arn, root_arn
 from tests.simulators.parties import FIXED_NOW_MS, module
@@ -14,7 +14,7 @@ ACCOUNT = "111122223333"
 REGION = "eu-central-1"
 KEY_ARN = key_arn(REGION, ACCOUNT, "00000000-0000-4000-8000-000000000001")
 OTHER_KEY_ARN = key_arn(REGION, ACCOUNT, "00000000-0000-4000-8000-000000000002")
-ROOT_CLAIMS = SharedClaims(
+ROOT_CLAIMS = CallerClaims(
     root_arn(ACCOUNT), ACCOUNT, REGION, "Encrypt", OperatorId(bytes(16)), {"aws:sourceip": "192.0.2.1"}
 )
 
@@ -22,7 +22,7 @@ ROOT_CLAIMS = SharedClaims(
 def make_audit_block(
     number: int,
     *,
-    standing: SharedClaims = ROOT_CLAIMS,
+    standing: CallerClaims = ROOT_CLAIMS,
     keys: tuple[str, ...] = (KEY_ARN,),
     contexts: tuple[Mapping[str, str], ...] = ({},),
     code: str = "",
@@ -35,15 +35,15 @@ def make_audit_block(
     )
 
 
-def make_user_claims(name: str) -> SharedClaims:
+def make_user_claims(name: str) -> CallerClaims:
     """Return the claims of an IAM user."""
     attached = IdentityPolicyClaims("AIDAEXAMPLE", "", (), "", ())
-    return SharedClaims(
+    return CallerClaims(
         f"arn:aws:iam::{ACCOUNT}:user/{name}", ACCOUNT, REGION, "Decrypt", ROOT_CLAIMS.audience, {}, attached
     )
 
 
-def make_session_claims(role: str, name: str) -> SharedClaims:
+def make_session_claims(role: str, name: str) -> CallerClaims:
     """Return the claims of a role session that was authenticated with MFA."""
     attached = IdentityPolicyClaims("AROAEXAMPLE", f"arn:aws:iam::{ACCOUNT}:role/{role}", (), "", ())
     context = {
@@ -52,7 +52,7 @@ def make_session_claims(role: str, name: str) -> SharedClaims:
         "aws:multifactorauthpresent": "true",
     }
     arn = f"arn:aws:sts::{ACCOUNT}:assumed-role/{role}/{name}"
-    return SharedClaims(arn, ACCOUNT, REGION, "Sign", ROOT_CLAIMS.audience, context, attached)
+    return CallerClaims(arn, ACCOUNT, REGION, "Sign", ROOT_CLAIMS.audience, context, attached)
 
 
 def write_audit_file(directory: Path, *blocks: RecordBlock, by: str = "module-1") -> None:

@@ -8,19 +8,24 @@ from collections.abc import Awaitable, Callable
 from typing import TypeVar
 
 from keystead.core.domain.change_request import AddDomainKey, DomainChange
-from keystead.core.domain.installation import AcceptedToken, InstallationStage, TokenRepository, TokenSubmission
+from keystead.core.domain.installation import (
+    AcceptedDomainToken,
+    TokenInstallationStage,
+    TokenRepository,
+    TokenSubmission,
+)
 from keystead.core.domain.state import DomainState
-from keystead.core.keys.repository import DomainKeyWriteFence
+from keystead.core.keys.repository import DomainKeyWriteControl
 from keystead.core.protocols.coordination import (
     DomainStatus,
+    InstallDomainTokenRequest,
     InstalledVersion,
-    InstallTokenRequest,
-    sign_install_token_request,
+    sign_request_to_install_token,
 )
 from keystead.identifiers import DomainKeyId, ModuleId
-from keystead.persistence.domain_directory import DomainDocuments
+from keystead.persistence.domain_directory import DomainTokenFiles
 from keystead.services.coordinator.installation.coordinator import Coordinator
-from keystead.services.coordinator.installation.installer import Installer
+from keystead.services.coordinator.installation.installer import DomainTokenInstaller
 from keystead.services.coordinator.installation.ledger import DomainTokenChain
 from keystead.services.coordinator.installation.rebuilding import rebuild_repository
 from keystead.services.coordinator.server import OperatorConnection, RequestHandler
@@ -36,7 +41,7 @@ from tests.simulators.simulated_host import MemoryDisk, SeededRandomness, SimPro
 T = TypeVar("T")
 
 
-class KillableRepositories(TokenRepository, DomainKeyWriteFence):
+class KillableRepositories(TokenRepository, DomainKeyWriteControl):
     """The repositories as one coordinator sees them: each write takes time and may kill the process."""
 
     def __init__(self, world: "CoordinationWorld", process: SimProcess) -> None:
@@ -44,37 +49,39 @@ class KillableRepositories(TokenRepository, DomainKeyWriteFence):
         self._tokens = world.tokens
         self._process = process
 
-    async def save_submission(self, submission: TokenSubmission) -> None:
+    async def save_submitted_domain_token(self, submission: TokenSubmission) -> None:
         """Store a submission."""
-        await self._step(f"record {submission.decision.name}", lambda: self._tokens.save_submission(submission))
+        await self._step(
+            f"record {submission.decision.name}", lambda: self._tokens.save_submitted_domain_token(submission)
+        )
 
-    async def save_install_promise(self, token: bytes, member: ModuleId, promise: bytes) -> None:
+    async def save_promise_to_install_token(self, token: bytes, member: ModuleId, promise: bytes) -> None:
         """Store a promise."""
-        await self._step("save promise", lambda: self._tokens.save_install_promise(token, member, promise))
+        await self._step("save promise", lambda: self._tokens.save_promise_to_install_token(token, member, promise))
 
-    async def save_installation(self, token: bytes, member: ModuleId, now: int) -> None:
+    async def mark_token_installed_on_member(self, token: bytes, member: ModuleId, now: int) -> None:
         """Store an installation."""
-        await self._step("save installation", lambda: self._tokens.save_installation(token, member, now))
+        await self._step("save installation", lambda: self._tokens.mark_token_installed_on_member(token, member, now))
 
-    async def set_stage(self, token: bytes, stage: InstallationStage) -> None:
+    async def set_token_installation_stage(self, token: bytes, stage: TokenInstallationStage) -> None:
         """Store a stage."""
-        await self._step(f"set stage {stage.name}", lambda: self._tokens.set_stage(token, stage))
+        await self._step(f"set stage {stage.name}", lambda: self._tokens.set_token_installation_stage(token, stage))
 
-    async def save_abandonment_request(self, token: bytes, approved: bytes) -> None:
+    async def save_request_to_abandon_token(self, token: bytes, approved: bytes) -> None:
         """Store a request to abandon."""
-        await self._step("save abandonment", lambda: self._tokens.save_abandonment_request(token, approved))
+        await self._step("save abandonment", lambda: self._tokens.save_request_to_abandon_token(token, approved))
 
-    async def save_abandon_confirmation(self, token: bytes, member: ModuleId, release: bytes) -> None:
+    async def save_consent_to_abandon_token(self, token: bytes, member: ModuleId, release: bytes) -> None:
         """Store a release."""
-        await self._step("save release", lambda: self._tokens.save_abandon_confirmation(token, member, release))
+        await self._step("save release", lambda: self._tokens.save_consent_to_abandon_token(token, member, release))
 
     async def mark_abandoned(self, token: bytes) -> None:
         """Mark a token as abandoned."""
         await self._step("mark abandoned", lambda: self._tokens.mark_abandoned(token))
 
-    async def list_abandoned(self) -> list[AcceptedToken]:
+    async def list_abandoned_domain_tokens(self) -> list[AcceptedDomainToken]:
         """Return the abandoned tokens."""
-        return await self._tokens.list_abandoned()
+        return await self._tokens.list_abandoned_domain_tokens()
 
     async def allow_writes(self, domain_key: DomainKeyId, now: int) -> None:
         """Accept records under a domain key."""
@@ -87,9 +94,9 @@ class KillableRepositories(TokenRepository, DomainKeyWriteFence):
         """Refuse records under a domain key."""
         await self._step("fence", lambda: self._world.keys.block_writes(domain_key))
 
-    async def list_accepted(self) -> list[AcceptedToken]:
+    async def list_accepted_domain_tokens(self) -> list[AcceptedDomainToken]:
         """Return the accepted tokens."""
-        return await self._tokens.list_accepted()
+        return await self._tokens.list_accepted_domain_tokens()
 
     async def _step(self, name: str, change: Callable[[], Awaitable[None]]) -> None:
         world = self._world
@@ -123,7 +130,7 @@ class CoordinationWorld:
         self.tokens = MemoryTokenRepository()
         """The token repository for coordinators that start from now on."""
         self.keys = MemoryKeyRepository()
-        self.documents = DomainDocuments(MemoryDisk(SeededRandomness(seed, "documents")))
+        self.documents = DomainTokenFiles(MemoryDisk(SeededRandomness(seed, "documents")))
         """The documents that coordinators publish."""
         self.admitted: dict[DomainKeyId, list[int]] = {}
         """For each admitted domain key, the modules' versions at the time of admission."""
@@ -142,7 +149,7 @@ class CoordinationWorld:
     def forget(self) -> None:
         """Give coordinators that start from now on empty repositories."""
         self.tokens = MemoryTokenRepository()
-        self.documents = DomainDocuments(MemoryDisk(SeededRandomness(self.seed, "other documents")))
+        self.documents = DomainTokenFiles(MemoryDisk(SeededRandomness(self.seed, "other documents")))
 
     async def start_module(self, number: int) -> SimProcess:
         """Start a module on its disk."""
@@ -171,11 +178,13 @@ class CoordinationWorld:
         )
         scratch = DomainTokenChain(self.domain.genesis, self.domain.state.domain_id)
         await rebuild_repository(scratch, self.documents, steps, steps, self.domain.clock, self.report)
-        await coordinator.resume()
+        await coordinator.resume_token_installation()
         node = self.network.of(process)
         randomness = SeededRandomness(self.seed, f"{name}/{self._starts}")
         clock = self.domain.clock
-        installers = [Installer(coordinator, node, host.name, clock, randomness, self.report) for host in self.hosts]
+        installers = [
+            DomainTokenInstaller(coordinator, node, host.name, clock, randomness, self.report) for host in self.hosts
+        ]
         for installer in installers:
             process.start(installer.run())
         handler = self.handler = RequestHandler(coordinator, installers)
@@ -184,21 +193,21 @@ class CoordinationWorld:
     @property
     def published(self) -> dict[int, bytes]:
         """The published tokens by version."""
-        found = {version: self.documents.token(version) for version in range(1, len(self.steps) + 1)}
+        found = {version: self.documents.read_domain_token(version) for version in range(1, len(self.steps) + 1)}
         return {version: token for version, token in found.items() if token is not None}
 
     def report(self, event: str, **fields: object) -> None:
         """Record a log event."""
         self.events.append((event, fields))
 
-    def request(self, change: DomainChange | None = None, by: str = "officer") -> InstallTokenRequest:
+    def request(self, change: DomainChange | None = None, by: str = "officer") -> InstallDomainTokenRequest:
         """Return a signed request to install a token for the change; by default one that adds a domain key."""
         current = self.hosts[0].module.membership.installed_domain
         self.domain.founded = current.state, current.hash
         token = self.domain.propose(change or AddDomainKey())
-        return sign_install_token_request(token, self.domain.operators[by].id, self.domain.keys[by])
+        return sign_request_to_install_token(token, self.domain.operators[by].id, self.domain.keys[by])
 
-    async def install(self, request: InstallTokenRequest, at: str = "coordinator") -> InstalledVersion:
+    async def install(self, request: InstallDomainTokenRequest, at: str = "coordinator") -> InstalledVersion:
         """Return once the token is installed everywhere."""
         answer: InstalledVersion = await self.operator.start(
             install_domain_token(self.network.of(self.operator), at, request)

@@ -7,8 +7,8 @@ from msgspec.structs import replace
 from keystead.core.domain.quorum import OperatorThreshold, QuorumRules
 from keystead.core.domain.state import DomainState, Operator, Permission, derive_operator_id
 from keystead.core.protocols.introductions import (
-    DATABASE_CLIENT_USER,
     HOST_ANNOUNCEMENT_CODEC,
+    POSTGRESQL_USER_NAME,
     SERVER_CERTIFICATE_COMMON_NAME,
     DatabaseHostAnnouncement,
 )
@@ -27,9 +27,9 @@ class SimulatedHost:
         self.name = name
         self.coordinator = coordinator or OperatorKey.generate(SystemRandomness(), "")
         self.link = link or OperatorKey.generate(SystemRandomness(), "")
-        signer = derive_operator_id(self.coordinator.public)
+        signer = derive_operator_id(self.coordinator.public_key)
         server, _ = pinned_certificates.generate(signer.hex(), SERVER_CERTIFICATE_COMMON_NAME, ["127.0.0.1"])
-        client, _ = pinned_certificates.generate(signer.hex(), DATABASE_CLIENT_USER)
+        client, _ = pinned_certificates.generate(signer.hex(), POSTGRESQL_USER_NAME)
         self.introduction = DatabaseHostAnnouncement(DOMAIN, signer, name, f"{name}.example", server, client)
 
     def signed(self, key: OperatorKey | None = None, **changed: Any) -> bytes:
@@ -42,7 +42,7 @@ class SimulatedHost:
 def make_domain_state(*hosts: SimulatedHost) -> DomainState:
     """Return a domain that lists the coordinators and links of these hosts."""
     operators = [
-        Operator.from_public_key(name, key.public, frozenset({permission}))
+        Operator.from_public_key(name, key.public_key, frozenset({permission}))
         for host in hosts
         for name, key, permission in (
             (f"{host.name}-coordinator", host.coordinator, Permission.CARRY),

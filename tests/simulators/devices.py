@@ -15,7 +15,7 @@ from keystead.services.device.pin import PinFile
 from keystead.services.device.server import DeviceConnection
 from keystead.services.device.token import Pkcs11Token
 from keystead.services.security_module.device import Hsm
-from keystead.services.security_module.state.device_slot import DeviceRootSecretStorage
+from keystead.services.security_module.state.device_slot import RootSecretsInHsm
 from keystead.services.security_module.state.root_slot import RootSecretStorage
 from tests.simulators.modules import ModuleDomain, ModuleHost
 from tests.simulators.simulated_host import MemoryDisk, SeededRandomness
@@ -72,7 +72,7 @@ class DeviceHost(ModuleHost):
             token = Pkcs11Token(self.domain.library, self.name, pin_file, self.name.encode())
             self.device = DirectDevice(token, DomainTracker(self.published))
         self.device.close()
-        return DeviceRootSecretStorage(Hsm(self.device))
+        return RootSecretsInHsm(Hsm(self.device))
 
     def published(self) -> DomainDirectory:
         """Return the documents of the domain, verified."""

@@ -15,7 +15,7 @@ from keystead.core.ports import Channel, ChannelHandler
 from keystead.core.protocols.authentication import AuthenticatedRequest
 from keystead.core.protocols.aws_json.decoding import decode_request
 from keystead.core.protocols.aws_json.extension import COUNT_EVENTS_OPERATION, LOOKUP_EVENTS_OPERATION
-from keystead.core.protocols.event_counts import COUNTS_CODEC, AuditTrailCounts
+from keystead.core.protocols.event_counts import AUDIT_EVENT_COUNTS_CODEC, AuditTrailCounts
 from keystead.core.protocols.event_lookup import RESPONSE_CODEC, AuditTrailEvents
 from keystead.errors import FormatError, PeerUnavailable
 from keystead.identifiers import AccountId, KeyId, root_arn
@@ -182,5 +182,7 @@ class _TamperingChannel(DirectChannel):
         try:
             altered = RESPONSE_CODEC.encode(tuple(map(self._lookup.tamper, RESPONSE_CODEC.decode(message))))
         except FormatError:
-            altered = COUNTS_CODEC.encode(tuple(map(self._lookup.tamper_with_counts, COUNTS_CODEC.decode(message))))
+            altered = AUDIT_EVENT_COUNTS_CODEC.encode(
+                tuple(map(self._lookup.tamper_with_counts, AUDIT_EVENT_COUNTS_CODEC.decode(message)))
+            )
         super().send(altered)

@@ -11,16 +11,16 @@ from itertools import product
 from keystead.core.domain import succession
 from keystead.core.domain.change_request import (
     APPROVED_REQUEST_CODEC,
-    AbandonToken,
+    AbandonPendingDomainToken,
     AddDomainKey,
     ApprovedRequest,
     DomainChange,
     RemoveMember,
 )
-from keystead.core.domain.promise import get_members_that_must_promise_install
-from keystead.core.domain.release import AbandonmentProof, get_modules_that_could_install
+from keystead.core.domain.promise import get_members_needed_to_install_token
+from keystead.core.domain.release import ProofOfAbandonedDomainToken, get_members_before_or_after_change
 from keystead.core.domain.state import DomainState, SealingKeyStatus
-from keystead.core.domain.succession import VerifiedNextToken
+from keystead.core.domain.succession import VerifiedDomainToken
 from keystead.core.protocols.module_session import messages
 from keystead.core.protocols.module_session.messages import Request, Response
 from keystead.errors import Refusal
@@ -39,7 +39,7 @@ class TokenHistory:
     """One token, with every statement that was made about it."""
 
     token: bytes
-    successor: VerifiedNextToken
+    successor: VerifiedDomainToken
     predecessor: DomainState
     predecessor_hash: bytes
     promises: dict[ModuleId, bytes] = field(default_factory=dict)
@@ -113,13 +113,16 @@ class AdversarialDomain:
             return None
         if not asked:
             raise InvariantViolated("a module created a token that no quorum approved")
-        successor = succession.verify_next_token(current.state, current.hash, answer.token, None)
+        successor = succession.verify_next_domain_token(current.state, current.hash, answer.token, None)
         token_history = TokenHistory(answer.token, successor, current.state, current.hash)
         self.tokens.append(token_history)
         return token_history
 
     def promise(
-        self, host: ModuleHost, token_history: TokenHistory, abandonment_proof: AbandonmentProof | None = None
+        self,
+        host: ModuleHost,
+        token_history: TokenHistory,
+        abandonment_proof: ProofOfAbandonedDomainToken | None = None,
     ) -> bool:
         """Request a promise, and keep it."""
         answer = self.call(host, messages.PromiseSuccessor(token_history.token, abandonment_proof))
@@ -133,7 +136,7 @@ class AdversarialDomain:
         if lost is None:
             lost = () if self.destroyed is None else (self.destroyed.module.identity.id,)
         self.domain.founded = token_history.predecessor, token_history.predecessor_hash
-        request = self.domain.approved(AbandonToken(token_history.successor.hash, lost))
+        request = self.domain.approved(AbandonPendingDomainToken(token_history.successor.hash, lost))
         self.requests.append((token_history, request))
         return request
 
@@ -193,7 +196,7 @@ class AdversarialDomain:
 
     def _may_receive_token(self, host: ModuleHost, token_history: TokenHistory) -> bool:
         """Whether a module may receive a token: always if it can abandon it, otherwise once no module will."""
-        ids = get_modules_that_could_install(token_history.predecessor, token_history.successor)
+        ids = get_members_before_or_after_change(token_history.predecessor, token_history.successor)
         if (
             host.module.identity.id in ids
             or token_history.successor.state.active_member_ids <= token_history.statements.keys()
@@ -212,11 +215,11 @@ class AdversarialDomain:
             at = predecessors[at]
         return at == token_history.successor.hash
 
-    def abandonment_proofs(self, host: ModuleHost) -> list[AbandonmentProof]:
+    def abandonment_proofs(self, host: ModuleHost) -> list[ProofOfAbandonedDomainToken]:
         """Return every proof that the token which a module promised was abandoned."""
-        promised = host.module.membership.promised_token_hash
+        promised = host.module.membership.pending_domain_token_hash
         return [
-            AbandonmentProof(token_history.token, request, tuple(token_history.releases[request].values()))
+            ProofOfAbandonedDomainToken(token_history.token, request, tuple(token_history.releases[request].values()))
             for token_history, request in self.requests
             if token_history.successor.hash == promised and token_history.releases[request]
         ]
@@ -267,7 +270,7 @@ class AdversarialDomain:
         for host, dropped in product(self.living, state.dropped):
             holders = [
                 one
-                for one in state.list_sealing_keys_for_domain_key(DomainKeyId(dropped.id))
+                for one in state.list_recipients_of_domain_key(DomainKeyId(dropped.id))
                 if one.module == host.member.id
             ]
             if all(one.fate in {SealingKeyStatus.RENEWED, SealingKeyStatus.DESTROYED} for one in holders):
@@ -309,7 +312,7 @@ class AdversarialDomain:
             raise InvariantViolated("no member can create a token any more")
         self._abandon_other_tokens(last)
         for host in self.living:
-            if host.module.identity.id in get_members_that_must_promise_install(last.predecessor, last.successor):
+            if host.module.identity.id in get_members_needed_to_install_token(last.predecessor, last.successor):
                 abandonment_proof = next(iter(self._list_final_proofs(host)), None)
                 if not self.promise(host, last, abandonment_proof):
                     raise InvariantViolated(f"{host.name} cannot make a promise any more")
@@ -324,12 +327,12 @@ class AdversarialDomain:
             raise InvariantViolated(f"{behind} did not install the last token")
         return last.successor.state.version
 
-    def _list_final_proofs(self, host: ModuleHost) -> list[AbandonmentProof]:
+    def _list_final_proofs(self, host: ModuleHost) -> list[ProofOfAbandonedDomainToken]:
         return [one for one in self.abandonment_proofs(host) if one.approved in self._final]
 
     def _abandon_other_tokens(self, last: TokenHistory) -> None:
         """Have a quorum abandon every promised token but the last."""
-        bound = {host.module.membership.promised_token_hash for host in self.living} - {None}
+        bound = {host.module.membership.pending_domain_token_hash for host in self.living} - {None}
         self._final.clear()
         for token_history in [one for one in self.tokens if one.successor.hash in bound]:
             if token_history.predecessor_hash != last.predecessor_hash:
@@ -345,7 +348,7 @@ class AdversarialDomain:
                     raise InvariantViolated(f"{host.name} cannot release its promise")
 
     def _list_possible_installers(self, token_history: TokenHistory) -> list[ModuleHost]:
-        ids = get_modules_that_could_install(token_history.predecessor, token_history.successor)
+        ids = get_members_before_or_after_change(token_history.predecessor, token_history.successor)
         return [host for host in self.living if host.module.identity.id in ids]
 
     def _choose_last_change(self, leader: ModuleHost) -> DomainChange:

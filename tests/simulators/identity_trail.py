@@ -10,7 +10,7 @@ from keystead.core.audit.reading import AuditEntry, TrailReader
 from keystead.core.domain.state import Permission
 from keystead.core.identities.history import HISTORY_FORMAT_LEVEL
 from keystead.core.ports import AppendOnlyLog
-from keystead.host.service_names import AUTHENTICATION, OPERATOR_KEY_FILE
+from keystead.host.service_names import AUTHENTICATION_SERVICE, OPERATOR_KEY_FILE
 from keystead.host.system import HostDisk, HostLog
 from keystead.identifiers import AccountId
 from keystead.primitives.randomness import SystemRandomness
@@ -33,7 +33,7 @@ def make_memory_trail(log: MemoryLog | None = None) -> IdentityAuditTrail:
 
 def initialize_authentication(data: Path, account: AccountId) -> tuple[str, str]:
     """Fill the directory of the authentication service as a first start does; return the root user's access key."""
-    disk = HostDisk(data / AUTHENTICATION)
+    disk = HostDisk(data / AUTHENTICATION_SERVICE)
     disk.write(OPERATOR_KEY_FILE, KEY.dump())
     return CredentialStore(disk, SystemRandomness()).create_root(account)
 

@@ -20,16 +20,16 @@ from keystead.core.key_stores.store import (
     KeyStore,
     KeyStoreError,
     KeyStoreFailure,
-    get_bound_key_state,
+    get_state_of_backed_kms_key,
 )
-from keystead.core.operations.quotas import KEY_STORE_QUOTA, SHARED_QUOTA_RATES
+from keystead.core.operations.quotas import KEY_STORE_REQUESTS_QUOTA, SHARED_QUOTA_RATES
 from keystead.core.protocols.aws_json.shapes import XksProxyAuthenticationCredentialType
 from keystead.core.protocols.key_store_requests import (
-    BindingStatus,
-    KeyBinding,
+    BackingKeyMapping,
     KeyStoreRequest,
+    KmsKeyStatus,
     build_reconcile_request,
-    parse_key_bindings_to_report,
+    parse_keys_to_reconcile,
     sign_request,
     verify_request,
 )
@@ -41,7 +41,7 @@ from keystead.services.key_stores.ports import KeyStoreBackend
 from keystead.services.key_stores.reconciliation import Reconciler
 from keystead.services.key_stores.registry import KeyStoreRegistry
 from keystead.services.key_stores.server import RequestHandler
-from keystead.services.security_module.key_stores import SignedKeyStoreRequests
+from keystead.services.security_module.key_stores import SigningKeyStoreClient
 from tests.simulators.operations import SimulatedService
 from tests.simulators.parties import member, module, person
 from tests.simulators.simulated_host import MemoryDisk, SeededRandomness
@@ -96,13 +96,13 @@ class SimulatedBackend(KeyStoreBackend):
         """Return the external key's id, or create a key."""
         self._raise_configured_failure()
         name = request.key or request.resource.rpartition("/")[2]
-        self.keys.setdefault(name, self._randomness.token(32))
+        self.keys.setdefault(name, self._randomness.generate_bytes(32))
         return name
 
     async def encrypt(self, store: KeyStore, request: KeyStoreRequest) -> bytes:
         """Encrypt."""
         self._raise_configured_failure()
-        vector = self._randomness.token(12)
+        vector = self._randomness.generate_bytes(12)
         sealed = AESGCM(self.keys[request.key]).encrypt(vector, request.content, request.resource.encode())
         return KeyStoreEncryptionLayer(vector=vector, ciphertext=sealed[:-16], tag=sealed[-16:]).encode()
 
@@ -139,7 +139,7 @@ class SimulatedKeyStores:
     loop: asyncio.AbstractEventLoop
     carried: list[KeyStoreRequest] = field(default_factory=list)
     tamper: Callable[[bytes], bytes] = lambda answer: answer
-    rate: float = SHARED_QUOTA_RATES[KEY_STORE_QUOTA]
+    rate: float = SHARED_QUOTA_RATES[KEY_STORE_REQUESTS_QUOTA]
     """Requests per second that each key store accepts; takes effect at the next start."""
     unfinished: list[tuple[str, str]] = field(default_factory=list)
     """Deleted keys whose cleanup is incomplete, with the reason."""
@@ -151,7 +151,7 @@ class SimulatedKeyStores:
         identity, key = module(MODULE), person(SERVICE).key
         service = self.service
         service.domain = structs.replace(service.domain, members=(member(MODULE),))
-        service.key_stores = SignedKeyStoreRequests(identity.id, identity.signing, (key.public,))
+        service.key_stores = SigningKeyStoreClient(identity.id, identity.signing, (key.public_key,))
         service.carry = self.carry
         self.start()
 
@@ -161,7 +161,7 @@ class SimulatedKeyStores:
         backings: dict[str, KeyStoreBackend] = {EXTERNAL_STORE_TYPE: self.backing, CLOUDHSM_STORE_TYPE: self.backing}
         self.backings = backings
         administration = KeyStoreManager(self.register, backings, CLUSTERS, self)
-        administration.fail_interrupted_connections()
+        administration.mark_connecting_stores_as_failed()
         self.reconciliation = Reconciler(
             self.register, backings, self, lambda *response: self.unfinished.append(response)
         )
@@ -192,21 +192,21 @@ class SimulatedKeyStores:
         self._report_keys(self._report_keys(()))
         self.loop.run_until_complete(self.reconciliation.destroy_orphaned_keys())
 
-    def _report_keys(self, wanted: tuple[KeyBinding, ...]) -> tuple[KeyBinding, ...]:
+    def _report_keys(self, wanted: tuple[BackingKeyMapping, ...]) -> tuple[BackingKeyMapping, ...]:
         """Report keys as a module does; return the keys to report next."""
         records = {metadata.arn: metadata for metadata in map(self.service.key_metadata, self.service.records)}
         fates = {
-            binding: get_bound_key_state(binding, records[binding.resource])
+            binding: get_state_of_backed_kms_key(binding, records[binding.resource])
             if binding.resource in records
             else "missing"
             for binding in wanted
         }
         identity = module(MODULE)
-        findings = tuple([BindingStatus(binding, found) for binding, found in fates.items() if found is not None])
+        findings = tuple([KmsKeyStatus(binding, found) for binding, found in fates.items() if found is not None])
         request = sign_request(
             build_reconcile_request(identity.id, self.now(), findings), identity.signing.sign_ed25519
         )
-        return parse_key_bindings_to_report(self.loop.run_until_complete(self.handler.handle_request(request)))
+        return parse_keys_to_reconcile(self.loop.run_until_complete(self.handler.handle_request(request)))
 
     def settle(self) -> None:
         """Run background work to its end."""

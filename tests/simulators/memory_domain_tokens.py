@@ -3,9 +3,9 @@
 from msgspec.structs import replace
 
 from keystead.core.domain.installation import (
-    AcceptedToken,
-    InstallationStage,
+    AcceptedDomainToken,
     SubmissionDecision,
+    TokenInstallationStage,
     TokenRepository,
     TokenSubmission,
 )
@@ -19,49 +19,49 @@ class MemoryTokenRepository(TokenRepository):
     def __init__(self) -> None:
         """Start empty."""
         self.submissions: dict[bytes, TokenSubmission] = {}
-        self._accepted: dict[bytes, AcceptedToken] = {}
-        self._abandoned_tokens: dict[bytes, AcceptedToken] = {}
+        self._accepted: dict[bytes, AcceptedDomainToken] = {}
+        self._abandoned_tokens: dict[bytes, AcceptedDomainToken] = {}
 
-    async def save_submission(self, submission: TokenSubmission) -> None:
+    async def save_submitted_domain_token(self, submission: TokenSubmission) -> None:
         """Store a submission with its decision."""
         token_hash = submission.position.hash
         if token_hash in self._accepted:
             return
         if submission.decision is SubmissionDecision.ACCEPTED:
             self._check_no_other_successor(submission.predecessor)
-            self._accepted[token_hash] = AcceptedToken(
+            self._accepted[token_hash] = AcceptedDomainToken(
                 token=submission.token,
                 submitter=submission.submitter,
                 decided=submission.decided,
-                stage=InstallationStage.ACCEPTED,
+                stage=TokenInstallationStage.ACCEPTED,
                 promises={},
                 installed={},
             )
         self.submissions[token_hash] = submission
 
-    async def save_install_promise(self, token: bytes, member: ModuleId, promise: bytes) -> None:
+    async def save_promise_to_install_token(self, token: bytes, member: ModuleId, promise: bytes) -> None:
         """Store a member's promise."""
         stored = self._accepted[token]
         self._accepted[token] = replace(stored, promises=dict(stored.promises) | {member: promise})
 
-    async def save_installation(self, token: bytes, member: ModuleId, now: int) -> None:
+    async def mark_token_installed_on_member(self, token: bytes, member: ModuleId, now: int) -> None:
         """Store that a member has installed a token."""
         stored = self._accepted[token]
         self._accepted[token] = replace(stored, installed={member: now} | dict(stored.installed))
 
-    async def set_stage(self, token: bytes, stage: InstallationStage) -> None:
+    async def set_token_installation_stage(self, token: bytes, stage: TokenInstallationStage) -> None:
         """Store the stage of an installation."""
-        if self._accepted[token].stage is not InstallationStage.INSTALLED:
+        if self._accepted[token].stage is not TokenInstallationStage.INSTALLED:
             self._accepted[token] = replace(self._accepted[token], stage=stage)
 
-    async def save_abandonment_request(self, token: bytes, approved: bytes) -> None:
+    async def save_request_to_abandon_token(self, token: bytes, approved: bytes) -> None:
         """Store that a quorum abandons a token."""
         stored = self._accepted[token]
         releases = stored.releases if stored.abandonment == approved else {}
         self._accepted[token] = replace(stored, abandonment=approved, releases=dict(releases))
-        await self.set_stage(token, InstallationStage.ABANDONING)
+        await self.set_token_installation_stage(token, TokenInstallationStage.ABANDONING)
 
-    async def save_abandon_confirmation(self, token: bytes, member: ModuleId, release: bytes) -> None:
+    async def save_consent_to_abandon_token(self, token: bytes, member: ModuleId, release: bytes) -> None:
         """Store a module's release."""
         stored = self._accepted[token]
         self._accepted[token] = replace(stored, releases={member: release} | dict(stored.releases))
@@ -71,15 +71,15 @@ class MemoryTokenRepository(TokenRepository):
         self._abandoned_tokens[token] = self._accepted.pop(token)
         self.submissions[token] = replace(self.submissions[token], decision=SubmissionDecision.ABANDONED)
 
-    async def list_abandoned(self) -> list[AcceptedToken]:
+    async def list_abandoned_domain_tokens(self) -> list[AcceptedDomainToken]:
         """Return the abandoned tokens."""
         return self._sort_by_version(self._abandoned_tokens)
 
-    async def list_accepted(self) -> list[AcceptedToken]:
+    async def list_accepted_domain_tokens(self) -> list[AcceptedDomainToken]:
         """Return the accepted tokens by version."""
         return self._sort_by_version(self._accepted)
 
-    def _sort_by_version(self, stored: dict[bytes, AcceptedToken]) -> list[AcceptedToken]:
+    def _sort_by_version(self, stored: dict[bytes, AcceptedDomainToken]) -> list[AcceptedDomainToken]:
         return [
             stored[token_hash]
             for token_hash in sorted(stored, key=lambda token_hash: self.submissions[token_hash].position.version)

@@ -6,9 +6,9 @@ from itertools import islice
 from typing import Final
 
 from keystead.core.domain_key_rotation.repository import (
+    KeysToRewrapReader,
     KeyToRewrap,
     RemainingKeyCounts,
-    RemainingKeysReader,
     RewrapOutcome,
     RewrapResult,
     RewrapWriter,
@@ -27,7 +27,7 @@ from keystead.core.keys.record import (
     KeyTransaction,
     apply_key_change,
 )
-from keystead.core.keys.repository import DomainKeyWriteFence, KeyReader, KeyWriter, SealedMetadataReader
+from keystead.core.keys.repository import DomainKeyWriteControl, KeyReader, KeyWriter, SealedMetadataReader
 from keystead.core.operations.access.grant_index import list_retiring_principals
 from keystead.core.protocols.module_session.rewrapping import WrappedKeyRecord
 from keystead.errors import ConflictError, DuplicateError, FencedError, QuotaExceeded
@@ -56,7 +56,7 @@ class _State:
 
 
 class MemoryKeyRepository(
-    KeyReader, SealedMetadataReader, KeyWriter, DomainKeyWriteFence, RemainingKeysReader, RewrapWriter
+    KeyReader, SealedMetadataReader, KeyWriter, DomainKeyWriteControl, KeysToRewrapReader, RewrapWriter
 ):
     """Implements every port of the key repository. Owned by one event loop."""
 
@@ -102,7 +102,7 @@ class MemoryKeyRepository(
         """Return a page ordered by id."""
         return self._list_heads(self._state.keys, after, limit)
 
-    async def list_metadata_pending_replication(self, after: KeyId, limit: int) -> list[tuple[KeyId, bytes]]:
+    async def list_keys_awaiting_replication(self, after: KeyId, limit: int) -> list[tuple[KeyId, bytes]]:
         """Return a page ordered by id."""
         return self._list_heads(self._state.replication_pending, after, limit)
 

@@ -5,7 +5,7 @@ from functools import partial
 from keystead.core.ports import Buffer, Channel, ChannelHandler
 from keystead.services.security_module.event_log import EventLog
 from keystead.services.security_module.state.escrow import EscrowClient, EscrowConnection, RootSecretEscrow
-from keystead.services.security_module.state.memory_slot import MemoryRootSecretStorage
+from keystead.services.security_module.state.memory_slot import RootSecretsInMemory
 from keystead.services.security_module.state.module_file import can_open, read_generation
 from keystead.services.security_module.state.root_slot import RootSecretStorage
 from tests.simulators.modules import ModuleDomain, ModuleHost
@@ -50,9 +50,7 @@ class MemorySlotHost(ModuleHost):
     def root_slot(self) -> RootSecretStorage:
         """Return the root slot, restored from every other module."""
         fits = partial(can_open, self.disk)
-        self.slot = MemoryRootSecretStorage(
-            self.name.encode().ljust(16), read_generation(self.disk), fits, self.randomness
-        )
+        self.slot = RootSecretsInMemory(self.name.encode().ljust(16), read_generation(self.disk), fits, self.randomness)
         self.deposits: dict[str, EscrowClient] = {}
         self.slot.on_change = self.synchronize_deposits
         for name in self.domain.keepers:

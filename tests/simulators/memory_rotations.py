@@ -57,7 +57,7 @@ class MemoryRotationRepository(RotationRepository):
             if reported.operations >= before.operations and reported.refusals >= before.refusals:
                 self._usages[usage_key] = TotalDomainKeyUsage(reported.operations, reported.refusals)
 
-    async def get_usage(self) -> Mapping[DomainKeyId, TotalDomainKeyUsage]:
+    async def get_usage_by_domain_key(self) -> Mapping[DomainKeyId, TotalDomainKeyUsage]:
         """Return the usage counts of all modules."""
         total: dict[DomainKeyId, TotalDomainKeyUsage] = {}
         for (_, _, domain_key), usage in self._usages.items():
@@ -75,6 +75,6 @@ class MemoryRotationRepository(RotationRepository):
         """Return nothing: memory has no replicas."""
         return ()
 
-    async def list_backup_domain_keys(self, after: int) -> Sequence[frozenset[DomainKeyId]]:
+    async def list_domain_keys_needed_by_backups(self, after: int) -> Sequence[frozenset[DomainKeyId]]:
         """Return the domain keys that each backup since then needs."""
         return [needed for begun, needed in self.backups if begun > after]

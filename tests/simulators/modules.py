@@ -20,7 +20,7 @@ from keystead.core.domain.change_request import (
     DomainChange,
     RetireDomainKey,
 )
-from keystead.core.domain.genesis import Genesis, MemberSignature
+from keystead.core.domain.genesis import GenesisDocument, MemberSignature
 from keystead.core.domain.quorum import OperatorThreshold, QuorumRules
 from keystead.core.domain.state import DomainState, Member, MemberRole, Operator, Permission, derive_operator_id
 from keystead.core.format_level import MAX_SUPPORTED_FORMAT_LEVEL
@@ -31,13 +31,13 @@ from keystead.core.protocols.module_session.handshake import Session
 from keystead.core.protocols.module_session.messages import ErrorResponse, Request, Response
 from keystead.core.protocols.module_session.operator_connection import (
     ConnectionEvent,
+    DecryptedResponseEvent,
     FrameRejectionEvent,
-    FrameResponseEvent,
     OperatorSideConnection,
     ReplyEvent,
 )
 from keystead.core.protocols.module_session.rewrapping import (
-    RewrappedKey,
+    KeyRewrapResult,
     WrappedKeyRecord,
     decode_rewrap_response,
     encode_rewrap_request,
@@ -50,10 +50,10 @@ from keystead.core.protocols.module_session.work import (
     encode_request_frame,
     pack_requests_into_frame,
 )
-from keystead.core.protocols.proof import PROOF_LIFETIME_MS, Claims, derive_proof_key
+from keystead.core.protocols.proof import PROOF_LIFETIME_MS, Claims, derive_authentication_mac_key
 from keystead.errors import Refusal
 from keystead.identifiers import AccountId, DomainId, DomainKeyId, KeyId, ModuleId, Region, root_arn
-from keystead.persistence.domain_directory import DomainDocuments, publish_genesis
+from keystead.persistence.domain_directory import DomainTokenFiles, publish_genesis_document
 from keystead.primitives.digest import sha256
 from keystead.primitives.hpke import RecipientKey
 from keystead.primitives.openssh import OperatorKey
@@ -61,7 +61,7 @@ from keystead.primitives.signatures import IdentityPublicKey
 from keystead.services.security_module.event_log import EventLog
 from keystead.services.security_module.module import OperatingSystemInterfaces, SecurityModule, TrustAnchors
 from keystead.services.security_module.server import ModuleHandler
-from keystead.services.security_module.state.root_slot import FileRootSecretStorage, RootSecretStorage
+from keystead.services.security_module.state.root_slot import RootSecretsInFiles, RootSecretStorage
 from keystead.services.security_module.state.store import open_state_store
 from tests.simulators.policies import policy_allowing_shredding
 from tests.simulators.proofs import ClaimsProver, list_existing_principals
@@ -98,15 +98,15 @@ class PinnedDomains:
         """Return the newest state of the domain pinned for a region."""
         return self.domain.others[region].state if region in self.domain.others else None
 
-    def is_region_untrusted(self, region: Region) -> bool:
+    def is_known_to_exclude(self, region: Region) -> bool:
         """Whether no domain is pinned for a region."""
         return region not in self.domain.others
 
 
 def publish(disk: Disk, version: int, token: bytes, promises: Iterable[bytes]) -> None:
     """Publish an installed token with its promises."""
-    DomainDocuments(disk).publish_installed_token(
-        version, token, {ModuleId(promise.CODEC.decode(one).member): one for one in promises}
+    DomainTokenFiles(disk).publish_installed_token(
+        version, token, {ModuleId(promise.PROMISE_TO_INSTALL_CODEC.decode(one).member): one for one in promises}
     )
 
 
@@ -143,7 +143,7 @@ class ModuleHost:
 
     def root_slot(self) -> RootSecretStorage:
         """Return the root slot with the module's root secrets."""
-        return FileRootSecretStorage(self.disk, self.randomness)
+        return RootSecretsInFiles(self.disk, self.randomness)
 
     def halt(self) -> None:
         """Called by the module when it cannot continue."""
@@ -215,7 +215,7 @@ class OperatorPeer:
 
     def attach(self, session: Session, client_nonce: bytes) -> Response:
         """Return the response to Attach."""
-        self.handler.on_channel_message(self.connection.attach(session, client_nonce))
+        self.handler.on_channel_message(self.connection.attach_session(session, client_nonce))
         answered = self.heard[-1]
         assert isinstance(answered, ReplyEvent)
         return answered.response
@@ -224,7 +224,7 @@ class OperatorPeer:
         """Return the content of the response to a frame, or the error response."""
         self.handler.on_channel_message(frame)
         match self.heard[-1]:
-            case FrameResponseEvent(content):
+            case DecryptedResponseEvent(content):
                 return bytes(content)
             case FrameRejectionEvent(refusal):
                 return refusal
@@ -252,7 +252,7 @@ class ModuleDomain:
             "voucher": Permission.VOUCH,
         }
         self.operators = {
-            name: Operator.from_public_key(name, self.keys[name].public, frozenset((permissions[name],)))
+            name: Operator.from_public_key(name, self.keys[name].public_key, frozenset((permissions[name],)))
             for name in self.keys
         }
         self.founded: tuple[DomainState, bytes] | None = None
@@ -271,7 +271,7 @@ class ModuleDomain:
         """Install version 0 on every module."""
         officer = self.operators["officer"].id
         body = genesis.encode_body(
-            nonce=self.randomness.token(32),
+            nonce=self.randomness.generate_bytes(32),
             created=self.clock.now(),
             members=[self._make_member(host) for host in self.hosts],
             operators=self.operators.values(),
@@ -280,16 +280,16 @@ class ModuleDomain:
         operator_signatures = [
             genesis.sign_as_operator(body, self.operators[name].id, key) for name, key in self.keys.items()
         ]
-        signed = Genesis(body, tuple(sorted(operator_signatures, key=lambda one: one.operator)), ())
-        self.drafted = genesis.CODEC.encode(signed)
+        signed = GenesisDocument(body, tuple(sorted(operator_signatures, key=lambda one: one.operator)), ())
+        self.drafted = genesis.GENESIS_DOCUMENT_CODEC.encode(signed)
         member_signatures = []
         for host in self.hosts:
             host.pinned = genesis.compute_domain_id(body)
             answer = host.call(messages.SignGenesis(self.drafted))
             assert isinstance(answer, messages.GenesisSignatureResponse), answer
             member_signatures.append(MemberSignature(host.member.id, answer.signature))
-        self.genesis = genesis.CODEC.encode(
-            Genesis(body, signed.operators, tuple(sorted(member_signatures, key=lambda one: one.member)))
+        self.genesis = genesis.GENESIS_DOCUMENT_CODEC.encode(
+            GenesisDocument(body, signed.operators, tuple(sorted(member_signatures, key=lambda one: one.member)))
         )
         for host in self.hosts:
             answer = host.call(messages.AdoptGenesis(self.genesis))
@@ -323,7 +323,7 @@ class ModuleDomain:
     def approved(self, change: DomainChange, *signers: str) -> bytes:
         """Return a request for this change, signed by a quorum or by the operators named."""
         expires = self.clock.now() + 3_600_000
-        nonce = self.randomness.token(16)
+        nonce = self.randomness.generate_bytes(16)
         request = change_request.CODEC.encode(ChangeRequest(self.state.domain, self.hash, change, expires, nonce))
         signatures = [
             change_request.sign_request(request, self.operators[name].id, self.keys[name])
@@ -354,7 +354,7 @@ class ModuleDomain:
         for host in self.hosts:
             answer = host.call(messages.Ingest(token, promises))
             assert isinstance(answer, messages.InstallationResponse), answer
-        successor = succession.verify_next_token(self.state, self.hash, token, None)
+        successor = succession.verify_next_domain_token(self.state, self.hash, token, None)
         self.founded = successor.state, successor.hash
         self.tokens.append(token)
         self.promised.append(promises)
@@ -362,7 +362,7 @@ class ModuleDomain:
     def publish(self, disk: Disk, version: int) -> None:
         """Publish a version as a coordinator does; version 0 is the genesis."""
         if version == 0:
-            publish_genesis(disk, self.genesis)
+            publish_genesis_document(disk, self.genesis)
         else:
             publish(disk, version, self.tokens[version - 1], self.promised[version - 1])
 
@@ -387,10 +387,12 @@ class ModuleDomain:
         self.clock.time += self.state.parameters.retirement_ms
         return old
 
-    def rewrapped(self, record: KeyRecord) -> RewrappedKey:
+    def rewrapped(self, record: KeyRecord) -> KeyRewrapResult:
         """Return a record as the first module rewraps it."""
         peer = self.hosts[0].peer()
-        assert isinstance(peer.attach(self.session("carrier"), self.randomness.token(16)), messages.AttachResponse)
+        assert isinstance(
+            peer.attach(self.session("carrier"), self.randomness.generate_bytes(16)), messages.AttachResponse
+        )
         content = peer.exchange(
             peer.connection.seal(encode_rewrap_request((WrappedKeyRecord(record.head, record.tokens),)))
         )
@@ -409,14 +411,14 @@ class ModuleDomain:
         assert greeting is not None
         key = self.keys[name]
         ephemeral = RecipientKey.generate(self.randomness)
-        nonce = self.randomness.token(16)
+        nonce = self.randomness.generate_bytes(16)
         offer = handshake.create_hello(
-            key, derive_operator_id(key.public), self.state.domain_id, greeting, ephemeral, nonce, self.clock.now()
+            key, derive_operator_id(key.public_key), self.state.domain_id, greeting, ephemeral, nonce, self.clock.now()
         )
         answer = peer.call(messages.Negotiate(offer.hello))
         assert isinstance(answer, messages.SessionResponse), answer
         members = {member.id: member.ed25519 for member in self.state.members}
-        return offer.verify_accept(answer.accept, members, self.clock.now())
+        return offer.verify_response(answer.accept, members, self.clock.now())
 
 
 class FrontEnd:
@@ -430,13 +432,13 @@ class FrontEnd:
         self.records: dict[KeyId, KeyRecord] = {}
         self.peer = self.connect(host)
         derived = bytearray(32)
-        derive_proof_key(self.voucher.key.view, derived)
+        derive_authentication_mac_key(self.voucher.key.view, derived)
         self.prover = ClaimsProver(derived)
 
     def connect(self, host: int, nonce: bytes = b"") -> OperatorPeer:
         """Attach the session to a module of the domain. The default nonce reports format level 1."""
         peer = self.domain.hosts[host].peer()
-        answer = peer.attach(self.session, nonce or self.domain.randomness.token(16))
+        answer = peer.attach(self.session, nonce or self.domain.randomness.generate_bytes(16))
         assert isinstance(answer, messages.AttachResponse), answer
         return peer
 
@@ -444,7 +446,7 @@ class FrontEnd:
         """Return the claims of a request by the account's root user; every principal that the request names exists."""
         now = self.domain.clock.now()
         fields: dict[str, Any] = {
-            "id": self.domain.randomness.token(16),
+            "id": self.domain.randomness.generate_bytes(16),
             "principal": root_arn(ACCOUNT),
             "account": ACCOUNT,
             "region": self.domain.region,

@@ -19,7 +19,7 @@ from multidict import CIMultiDict
 from keystead.core.objects.data_keys import parse_tagging_document, render_tagging_document
 from keystead.core.objects.documents import encode_document
 from keystead.services.storage.object_store import ObjectStore
-from keystead.services.storage.running_writes import RunningWrites
+from keystead.services.storage.running_writes import InFlightWriteTracker
 from tests.simulators.simulated_host import SettableClock
 
 COPY_HEADER = "x-amz-copy-source"
@@ -82,7 +82,7 @@ class SimObjectStore(ObjectStore):
     def __init__(self, dice: Random) -> None:
         self.entries: dict[str, Entry] = {}
         self._short_pool = self._streaming_pool = self._get_free_bytes = None
-        self.running_writes = RunningWrites()
+        self.running_writes = InFlightWriteTracker()
         self.clock = SettableClock()
         self._rng = dice
         self._context = copy_context()

@@ -25,7 +25,7 @@ from keystead.core.keys.record import (
     KeyTransaction,
     VerifiedKeyRecord,
     apply_key_change,
-    open_record,
+    verify_key_record,
 )
 from keystead.core.operations import lookup as lookups
 from keystead.core.operations.access.aliases import build_alias_exists_error
@@ -44,10 +44,10 @@ from keystead.core.operations.lookup import (
     AliasesPage,
     KeyLookup,
     KeysPage,
+    KeysThatMustExist,
+    KeysToLoadIfPresent,
+    KeyToLoadIfPresent,
     Lookup,
-    OptionalKeyLookup,
-    OptionalKeysLookup,
-    RequiredKeysLookup,
     SearchPage,
 )
 from keystead.core.operations.operation import perform_operation
@@ -120,7 +120,9 @@ class SimulatedAuthorizer:
         """Return False: nothing is cached."""
         return False
 
-    def cache_allowed(self, authorization: AuthorizationRequest, request_context: Sequence[RequestContext]) -> None:
+    def cache_allow_decision(
+        self, authorization: AuthorizationRequest, request_context: Sequence[RequestContext]
+    ) -> None:
         """Do nothing."""
 
     def charge_evaluation_steps(self, context: OperationContext, steps: int) -> None:
@@ -129,7 +131,7 @@ class SimulatedAuthorizer:
             raise build_throttling_error()
         self.step_budget -= steps
 
-    def authorize_retirement(
+    def authorize_grant_retirement(
         self, context: OperationContext, access: ActionOnResource, grant: Grant, issuer: AccountId
     ) -> None:
         """Record the access; deny it if its action is in ``denied``."""
@@ -244,16 +246,15 @@ class SimulatedService:
         self, lookup: Lookup, account: str, missing: NotFoundErrorFactory
     ) -> tuple[tuple[AliasName, ...], tuple[KeyRecord, ...]]:
         match lookup:
-            case RequiredKeysLookup():
+            case KeysThatMustExist():
                 records = {
-                    index: self._find_record(index, want, missing)
-                    for index, want in lookup.list_callers_keys_first(account)
+                    index: self._find_record(index, want, missing) for index, want in lookup.sort_by_ownership(account)
                 }
                 return (), tuple(records[index] for index in sorted(records))
-            case OptionalKeysLookup(wanted):
+            case KeysToLoadIfPresent(wanted):
                 ids = [(want, self._resolve_key_id(want.reference)) for want in wanted]
                 return (), tuple(want.trim_record(self.records[found]) for want, found in ids if found in self.records)
-            case OptionalKeyLookup(reference):
+            case KeyToLoadIfPresent(reference):
                 wanted_id = self._resolve_key_id(reference)
                 return (), tuple(one for key_id, one in self.records.items() if key_id == wanted_id)
         return self._list_page(lookup)
@@ -301,7 +302,7 @@ class SimulatedService:
 
     def open(self, record: KeyRecord) -> VerifiedKeyRecord:
         """Open a record as a module does."""
-        return open_record(self.vault.open_metadata(record.head), record)
+        return verify_key_record(self.vault.open_metadata(record.head), record)
 
     def key_metadata(self, key_id: KeyId) -> KeyMetadata:
         """Return the key's current metadata record."""
@@ -362,7 +363,7 @@ class SimulatedService:
         ids = [
             key_id
             for key_id in sorted(self.records)
-            if key_id > page.after and page.may_match(key_id, self.records[key_id])
+            if key_id > page.after and page.may_contain_search_words(key_id, self.records[key_id])
         ]
         own = [key_id for key_id in ids if self.key_metadata(key_id).account == page.account]
         shown = own[: page.limit + 1]

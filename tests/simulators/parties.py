@@ -11,10 +11,10 @@ from typing import Self
 
 from keystead.core.domain import change_request, genesis, promise
 from keystead.core.domain.change_request import ApprovedRequest, ChangeRequest, DomainChange
-from keystead.core.domain.genesis import Genesis
+from keystead.core.domain.genesis import GenesisDocument
 from keystead.core.domain.quorum import OperatorThreshold, QuorumRules
 from keystead.core.domain.state import DomainState, Member, Operator, Permission, RootSecretStorageKind
-from keystead.core.domain.succession import VerifiedNextToken, verify_next_token
+from keystead.core.domain.succession import VerifiedDomainToken, verify_next_domain_token
 from keystead.identifiers import DomainKeyId
 from keystead.primitives.hpke import RecipientKey
 from keystead.primitives.openssh import OperatorKey
@@ -40,7 +40,7 @@ class Person:
 def person(name: str, *permissions: Permission) -> Person:
     """Return the operator with this name; by default it may govern the domain."""
     key = OperatorKey.generate(SeededRandomness(0, f"person {name}"), name)
-    return Person(key, Operator.from_public_key(name, key.public, frozenset(permissions or {Permission.GOVERN})))
+    return Person(key, Operator.from_public_key(name, key.public_key, frozenset(permissions or {Permission.GOVERN})))
 
 
 @cache
@@ -57,7 +57,7 @@ def module(name: str) -> ModuleIdentity:
 def member(name: str) -> Member:
     """Return the module with this name as a domain state lists it."""
     identity = module(name)
-    return Member.from_public_keys(name, identity.signing.public, identity.sealing.public)
+    return Member.from_public_keys(name, identity.signing.public_key, identity.sealing.public_key)
 
 
 def make_quorum_rule(count: int, *people: Person) -> OperatorThreshold:
@@ -73,14 +73,14 @@ class Parties:
         self.randomness = SeededRandomness(seed, "parties")
         self.modules = tuple(modules)
         body = genesis.encode_body(
-            nonce=self.randomness.token(32),
+            nonce=self.randomness.generate_bytes(32),
             created=FIXED_NOW_MS,
             members=[member(name) for name in modules],
             operators=[party.operator for party in people],
             rules=rules,
         )
-        self.genesis = genesis.CODEC.encode(
-            Genesis(
+        self.genesis = genesis.GENESIS_DOCUMENT_CODEC.encode(
+            GenesisDocument(
                 body,
                 tuple(
                     genesis.sign_as_operator(body, party.operator.id, party.key)
@@ -111,7 +111,7 @@ class Parties:
             "predecessor": self.hash,
             "change": change,
             "expires": ONE_HOUR_LATER_MS,
-            "nonce": self.randomness.token(16),
+            "nonce": self.randomness.generate_bytes(16),
         }
         return change_request.CODEC.encode(ChangeRequest(**fields | changed))  # type: ignore[arg-type]
 
@@ -124,17 +124,17 @@ class Parties:
         issuer = module(by or self.modules[0])
         return issue_token(self.state, self.hash, approved, self.keys, issuer, self.randomness, now)
 
-    def verify_successor(self, token: bytes, now: int | None = FIXED_NOW_MS) -> VerifiedNextToken:
+    def verify_successor(self, token: bytes, now: int | None = FIXED_NOW_MS) -> VerifiedDomainToken:
         """Return the token, verified as a successor of the newest state."""
-        return verify_next_token(self.state, self.hash, token, now)
+        return verify_next_domain_token(self.state, self.hash, token, now)
 
     def promised(self, name: str, successor: bytes) -> bytes:
         """Return a module's promise for the token with this hash."""
         identity = module(name)
-        signed_promise = promise.sign_install_promise(
+        signed_promise = promise.sign_promise_to_install_domain_token(
             self.state.domain, self.hash, successor, identity.id, identity.signing
         )
-        return promise.CODEC.encode(signed_promise)
+        return promise.PROMISE_TO_INSTALL_CODEC.encode(signed_promise)
 
     def follow(self, token: bytes, now: int = FIXED_NOW_MS) -> None:
         """Advance to the state in a token."""

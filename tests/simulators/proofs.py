@@ -3,7 +3,7 @@
 from keystead.core.operations.table import find_operation
 from keystead.core.ports import Buffer
 from keystead.core.protocols.aws_json.decoding import decode_request
-from keystead.core.protocols.proof import AuthenticationProofIssuer, Claims, SharedClaims, encode_shared_claims
+from keystead.core.protocols.proof import AuthenticationProofIssuer, CallerClaims, Claims, encode_caller_claims
 from keystead.errors import ServiceError
 
 
@@ -24,7 +24,7 @@ class ClaimsProver:
 
     def prove(self, claims: Claims, signature: bytes = b"") -> bytes:
         """Return a proof of these claims, with the client's own signature if there is one."""
-        standing = SharedClaims(*[getattr(claims, name) for name in SharedClaims.__struct_fields__])
+        standing = CallerClaims(*[getattr(claims, name) for name in CallerClaims.__struct_fields__])
         return self._prover.issue_proof(
-            encode_shared_claims(standing), claims.id, claims.body, claims.issued, claims.expires, signature
+            encode_caller_claims(standing), claims.id, claims.body, claims.issued, claims.expires, signature
         )

@@ -30,7 +30,7 @@ from keystead.key_requests.location import RecordLocator
 from keystead.key_requests.records_cache import RecordsCache
 from keystead.services.frontend.application import KmsApplication
 from keystead.services.frontend.health import HealthCheck
-from keystead.services.frontend.replicator import RegionResources, Replicator
+from keystead.services.frontend.replicator import RegionDatabaseAndModules, Replicator
 from keystead.transport.shared_memory.cache_invalidation import CacheVersionTable
 from tests.simulators.front_end import NoKeyStores, call_application, join_headers, make_http_request
 from tests.simulators.memory_keys import MemoryKeyRepository
@@ -93,7 +93,7 @@ class RegionInMemory:
             host.start()
         self.front_end = FrontEnd(self.domain)
 
-    def announce(self, heads: Sequence[bytes]) -> None:
+    def broadcast_committed_metadata(self, heads: Sequence[bytes]) -> None:
         """Notify the modules of the metadata records that were written."""
         self.front_end.show(*heads)
 
@@ -104,7 +104,7 @@ class RegionInMemory:
             self.written.append(outcome.replication_message)
         return outcome
 
-    async def control(self, request: messages.Request) -> messages.Response:
+    async def send_admin_request(self, request: messages.Request) -> messages.Response:
         """Call the second module, which has seen none of the customers' requests."""
         self._check_is_up()
         if self.control_is_down:
@@ -192,7 +192,7 @@ class Regions:
             for name, region in self.of.items()
         }
         self.access = {
-            name: RegionResources(region.repository, region.repository, region, caches[name].invalidate)
+            name: RegionDatabaseAndModules(region.repository, region.repository, region, caches[name].invalidate)
             for name, region in self.of.items()
         }
         self.replicator = Replicator(self.access, self.complaints.append)
@@ -223,9 +223,9 @@ class Regions:
 
     async def _schedule_replication(self, change: KeyTransaction) -> None:
         if self.waits_for_replication:
-            await self.replicator.schedule_and_wait(change)
+            await self.replicator.queue_changed_keys_and_wait(change)
         else:
-            self.replicator.schedule(change)
+            self.replicator.queue_changed_keys(change)
 
     async def authenticate(self, request: AuthenticationRequest) -> AuthenticatedRequest:
         """Return a proof for the region that the request was signed for."""
@@ -283,7 +283,7 @@ class Regions:
 
     def settle(self) -> bool:
         """Replicate until nothing is due; return whether every message was delivered."""
-        return asyncio.run(self.replicator.replicate_scheduled_keys())
+        return asyncio.run(self.replicator.replicate_queued_keys())
 
     def restart_replication(self) -> None:
         """Restart the replicator, which first looks for interrupted work."""
@@ -293,10 +293,10 @@ class Regions:
     async def _find_interrupted_work(self) -> None:
         """Find interrupted work, and assert that no key with pending messages is marked as settled."""
         for region in self.of.values():
-            found = {key for key, _ in await region.repository.list_metadata_pending_replication(KeyId(""), 100)}
+            found = {key for key, _ in await region.repository.list_keys_awaiting_replication(KeyId(""), 100)}
             every = [key for key, _ in await region.repository.list_sealed_metadata(KeyId(""), 100)]
             assert found >= {key for key in every if has_pending_replication((await region.opened_now(key)).metadata)}
-        await self.replicator.schedule_pending_keys()
+        await self.replicator.queue_keys_with_unreplicated_changes()
 
     def replicated(self, *replicas: Region, **members: Any) -> str:
         """Return the id of a new key in the first region with replicas in these."""

@@ -20,9 +20,9 @@ from keystead.core.protocols.module_session.messages import (
     FRAME_MESSAGE_TYPE,
     UNSOLICITED_CALL_NUMBER,
     Attach,
-    Call,
     Greeting,
     Negotiate,
+    NumberedRequest,
     Response,
     SessionResponse,
     build_error_response,
@@ -42,7 +42,7 @@ from keystead.errors import FormatError, Refusal
 from keystead.identifiers import DomainId, DomainKeyId, OperatorId
 from keystead.primitives.digest import sha256
 from keystead.primitives.hpke import PUBLIC_KEY_BYTES
-from keystead.primitives.labels import Label
+from keystead.primitives.labels import DomainSeparationLabel
 from keystead.primitives.openssh import OperatorKey, OperatorPublicKey
 from keystead.primitives.sealing import NONCE_BYTES, seal, unseal
 from keystead.primitives.secret import Secret
@@ -50,7 +50,7 @@ from keystead.primitives.signatures import IdentityKey
 from keystead.services.security_module.requests.sessions import (
     SESSION_KEY_BYTES,
     SessionClaims,
-    pack_token_content,
+    encode_session_token_plaintext,
     unpack_claims,
 )
 from keystead.transport.modules.session_keeper import OperatorIdentity
@@ -65,7 +65,7 @@ def echo(item: EncodedWorkItem) -> WorkItemResult:
 
 @dataclass(slots=True)
 class KnownDomain:
-    """A DomainView that a test sets."""
+    """A TrustedDomain that a test sets."""
 
     state: DomainState
 
@@ -81,13 +81,13 @@ class SessionDomain:
     def __init__(self, count: int, clock: Clock, randomness: Randomness) -> None:
         """Create ``count`` module identities; ``module`` starts a module."""
         key = OperatorKey.generate(randomness, "front end")
-        public = OperatorPublicKey.from_line(key.public_line)
+        public = OperatorPublicKey.from_line(key.openssh_public_key)
         operator = Operator.from_public_key("front-end", public, frozenset((Permission.SERVE,)))
         self.identity = OperatorIdentity(operator=operator.id, key=key)
-        self.domain = DomainId(randomness.token(32))
+        self.domain = DomainId(randomness.generate_bytes(32))
         self.identities = [IdentityKey.generate(randomness) for _ in range(count)]
         self.members = [
-            Member.from_public_keys(f"module-{number + 1}", identity.public, bytes(PUBLIC_KEY_BYTES))
+            Member.from_public_keys(f"module-{number + 1}", identity.public_key, bytes(PUBLIC_KEY_BYTES))
             for number, identity in enumerate(self.identities)
         ]
         self.state = DomainState(
@@ -119,9 +119,9 @@ class SessionModule:
         self.identity = domain.identities[number]
         self.randomness = randomness
         self.execute = execute
-        self.incarnation = randomness.token(16)
+        self.incarnation = randomness.generate_bytes(16)
         self.operators: dict[OperatorId, bytes] = {
-            operator.id: operator.public.ed25519 for operator in domain.state.operators
+            operator.id: operator.public_key.ed25519 for operator in domain.state.operators
         }
         self.negotiations = 0
         self.frames = 0
@@ -136,7 +136,7 @@ class SessionModule:
         return Greeting(
             module=self.member.id,
             incarnation=self.incarnation,
-            connection_nonce=self.randomness.token(16),
+            connection_nonce=self.randomness.generate_bytes(16),
             domain=self.domain.domain,
             version=1,
             token_hash=bytes(32),
@@ -149,13 +149,15 @@ class SessionModule:
         admitted = verify_hello(request.hello, greeting, self.operators, now)
         key = Secret.random(SESSION_KEY_BYTES, self.randomness)
         expires = now + self.domain.lifetime
-        nonce = self.randomness.token(NONCE_BYTES)
-        packed = pack_token_content(key.view, SessionClaims(admitted.operator, now, expires))
+        nonce = self.randomness.generate_bytes(NONCE_BYTES)
+        packed = encode_session_token_plaintext(key.view, SessionClaims(admitted.operator, now, expires))
         named = encode_header(SealedContentType.OPERATOR_KEY_TOKEN, self.domain.newest)
         token = (
             named
             + nonce
-            + seal(self.domain.shared_key.view, Label.OPERATOR_KEY_TOKEN, nonce, packed, self.domain.domain)
+            + seal(
+                self.domain.shared_key.view, DomainSeparationLabel.OPERATOR_KEY_TOKEN, nonce, packed, self.domain.domain
+            )
         )
         grant = GrantedSession(session_key=key, operator_key_token=token, expires=expires)
         return SessionResponse(create_accept_message(admitted, grant, self.member.id, self.identity))
@@ -164,7 +166,9 @@ class SessionModule:
         """Open an operator key token."""
         stated = len(encode_header(SealedContentType.OPERATOR_KEY_TOKEN, self.domain.newest))
         nonce, sealed = operator_key_token[stated : stated + NONCE_BYTES], operator_key_token[stated + NONCE_BYTES :]
-        packed = unseal(self.domain.shared_key.view, Label.OPERATOR_KEY_TOKEN, nonce, sealed, self.domain.domain)
+        packed = unseal(
+            self.domain.shared_key.view, DomainSeparationLabel.OPERATOR_KEY_TOKEN, nonce, sealed, self.domain.domain
+        )
         claims = unpack_claims(packed)
         return SessionOwner(operator=claims.operator, expires=claims.expires), packed[:SESSION_KEY_BYTES]
 
@@ -199,19 +203,19 @@ class ModuleHandler(ChannelHandler):
         """Forget the session keys."""
         self.connection.close()
 
-    def _encode_response(self, call: Call) -> bytes:
+    def _encode_response(self, call: NumberedRequest) -> bytes:
         try:
             answer: Response = self._handle_call(call)
         except Refusal as refusal:
             answer = build_error_response(refusal)
         return encode_reply(call.number, answer)
 
-    def _handle_call(self, call: Call) -> Response:
+    def _handle_call(self, call: NumberedRequest) -> Response:
         if isinstance(call.request, Negotiate):
             return self.module.negotiate(call.request, self.connection.greeting)
         if isinstance(call.request, Attach):
             owner, key = self.module.opened(call.request.operator_key_token)
-            return self.connection.attach(call.request, owner, key, self.module.domain.clock.now())
+            return self.connection.attach_session(call.request, owner, key, self.module.domain.clock.now())
         raise FormatError("this module has sessions only")
 
     def _handle_frame(self, frame: Buffer) -> bytes:

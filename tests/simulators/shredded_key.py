@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from keystead.core.domain.change_request import AddDomainKey, DropDomainKey, RetireDomainKey
 from keystead.core.domain.genesis import verify_genesis
 from keystead.core.domain.state import DomainState, derive_operator_id
-from keystead.core.domain.succession import verify_next_token
+from keystead.core.domain.succession import verify_next_domain_token
 from keystead.core.keys import receipt as receipts
 from keystead.core.keys.receipt import ReceiptSignature
 from keystead.core.keys.record import KeyRecord, apply_key_change
@@ -80,7 +80,7 @@ def request_receipt_signature(
     fields: dict[str, object] = {
         "head": record.head,
         "tokens": record.tokens,
-        "operator": derive_operator_id(requester.public),
+        "operator": derive_operator_id(requester.public_key),
         "signature": requester.sign(receipts.RECEIPT_REQUEST_NAMESPACE, sha256(record.head)),
     }
     answer = domain.hosts[host].call(SignReceipt(**fields | changed))  # type: ignore[arg-type]
@@ -108,7 +108,7 @@ def verify_domain_states(genesis: bytes, tokens: list[bytes]) -> Mapping[bytes, 
     at: bytes = state.domain
     found = {}
     for token in tokens:
-        successor = verify_next_token(state, at, token, None)
+        successor = verify_next_domain_token(state, at, token, None)
         state, at = successor.state, successor.hash
         found[at] = state
     return found

@@ -59,7 +59,7 @@ class SeededRandomness:
     def __init__(self, seed: int, name: str) -> None:
         self._rng = random.Random(f"{name}/{seed}")
 
-    def token(self, size: int) -> bytes:
+    def generate_bytes(self, size: int) -> bytes:
         """Return ``size`` bytes."""
         return self._rng.randbytes(size)
 
@@ -125,7 +125,7 @@ class MemoryDisk:
             self._writes_left -= 1
             if self._writes_left == 0:
                 self._writes_left = None
-                for step in steps[: self._randomness.token(1)[0] % (len(steps) + 1)]:
+                for step in steps[: self._randomness.generate_bytes(1)[0] % (len(steps) + 1)]:
                     step()
                 raise PowerCut
         for step in steps:
@@ -175,7 +175,7 @@ class MemoryLog:
             self._unacknowledged_bytes = 0
         self.files[number] = bytearray(content)
 
-    def resume_at(self, number: int, end: int) -> None:
+    def resume_at_offset(self, number: int, end: int) -> None:
         """Truncate the file at ``end`` and continue appending there."""
         del self.files[number][end:]
         self._unacknowledged_bytes = 0

@@ -16,7 +16,7 @@ from keystead.core.objects.buckets import Bucket
 from keystead.core.objects.key_requests import build_key_requests
 from keystead.core.objects.requests import parse_s3_request
 from keystead.core.ports import Clock, Randomness
-from keystead.core.protocols.authentication import AllowVerdict, KmsRequestWithProof, StorageRequest
+from keystead.core.protocols.authentication import KmsRequestWithProof, S3AuthorizationSuccess, StorageRequest
 from keystead.core.tokens.ciphertext_blob import CiphertextBlob
 from keystead.errors import ServiceError
 from keystead.identifiers import AccountId, KeyId, Region, key_arn, parse_arn
@@ -84,7 +84,7 @@ class FakeKms:
         await asyncio.sleep(0.001)
         parameters = msgspec.json.decode(request.body)
         if request.action == "GenerateDataKey":
-            plaintext = self._randomness.token(32)
+            plaintext = self._randomness.generate_bytes(32)
             return self._encrypt(parameters["KeyId"], plaintext, parameters["EncryptionContext"], Plaintext=plaintext)
         blob = CiphertextBlob.decode(msgspec.convert(parameters["CiphertextBlob"], bytes, strict=False))
         arn = key_arn(REGION, ACCOUNT, blob.key_id)
@@ -104,7 +104,7 @@ class FakeKms:
         assert named is not None
         sealed = _hash_context(context) + plaintext + bytes(16)
         blob = CiphertextBlob(
-            KeyId(named.resource.removeprefix("key/")), self.versions[arn], self._randomness.token(16), sealed
+            KeyId(named.resource.removeprefix("key/")), self.versions[arn], self._randomness.generate_bytes(16), sealed
         ).encode()
         return msgspec.json.encode({"KeyId": arn, "CiphertextBlob": blob, **more})
 
@@ -128,7 +128,7 @@ class PermissiveAuthorizer:
             KmsRequestWithProof(key_request.action, key_request.body, b"", ACCOUNT)
             for key_request in build_key_requests(parsed, self._bucket, request.data_keys)
         ]
-        return SimpleNamespace(request=AllowVerdict(0, ACCOUNT, REGION, tuple(proven)), voucher=b"")
+        return SimpleNamespace(request=S3AuthorizationSuccess(0, ACCOUNT, REGION, tuple(proven)), voucher=b"")
 
 
 def make_storage_service(

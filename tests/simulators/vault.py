@@ -13,7 +13,7 @@ from keystead.core.keys.specs import get_material_kind
 from keystead.core.keys.vault import (
     DataKeyPair,
     ImportToken,
-    NewKeyToken,
+    NewEncryptedKeyMaterial,
     PlaintextMaterial,
     SealedKeyMetadata,
     SuspendedMaterial,
@@ -24,18 +24,18 @@ from keystead.core.protocols.aws_json.shapes import DataKeyPairSpec
 from keystead.core.tokens import ciphertext_blob, import_token, key_token
 from keystead.core.tokens.ciphertext_blob import CiphertextBlob
 from keystead.core.tokens.envelope import Envelope, SealedContentType
-from keystead.core.tokens.import_token import ImportClaims
+from keystead.core.tokens.import_token import KeyImportParameters
 from keystead.core.tokens.key_token import SECRET_KEY_BYTES_BY_SPEC, compute_material_id
 from keystead.errors import FormatError, RecordError, SealError
 from keystead.identifiers import DomainKeyId
 from keystead.primitives import private_keys, public_keys, wrapping
 from keystead.primitives.digest import compute_hmac
-from keystead.primitives.labels import Label
+from keystead.primitives.labels import DomainSeparationLabel
 from keystead.primitives.private_keys import PrivateKey
 from keystead.primitives.sealing import NONCE_BYTES, OVERHEAD_BYTES, seal, unseal
 from keystead.primitives.secret import Secret
 from keystead.primitives.wrapping import unwrap_imported_material
-from keystead.services.security_module.vault.handover import HandoverTokenSealer
+from keystead.services.security_module.vault.handover import KeyHandoverToOwner
 from keystead.services.security_module.vault.vault import parse_imported_material
 from tests.simulators import fixed_rsa_keys
 
@@ -52,19 +52,19 @@ class SimulatedVault:
         """The material of every token that was made, in order."""
 
     @property
-    def handover(self) -> HandoverTokenSealer:
+    def key_handover_service(self) -> KeyHandoverToOwner:
         """Hands keys over as a security module does."""
-        return HandoverTokenSealer(self, self, self._open_secret, self._seal_secret)
+        return KeyHandoverToOwner(self, self, self._open_secret, self._seal_secret)
 
     def seal(self, sealed_class: SealedContentType, content: Buffer, binding: bytes) -> tuple[DomainKeyId, bytes]:
         """Seal under the domain key."""
         return self.domain_key_id, self._seal(sealed_class, bytes(content), binding)
 
-    def open(self, sealed_class: SealedContentType, encoded: bytes, binding: bytes) -> Secret:
+    def decrypt_sealed_object(self, sealed_class: SealedContentType, encoded: bytes, binding: bytes) -> Secret:
         """Open under the domain key."""
         return Secret.from_buffer(bytearray(self._open(sealed_class, encoded, binding)))
 
-    def token(self, size: int) -> bytes:
+    def generate_bytes(self, size: int) -> bytes:
         """Return bytes derived from the seed."""
         return self._random.randbytes(size)
 
@@ -89,26 +89,26 @@ class SimulatedVault:
 
         def encrypt(plaintext: Buffer) -> bytes:
             nonce = self._random.randbytes(NONCE_BYTES)
-            sealed = seal(material, Label.CUSTOMER_CIPHERTEXT, nonce, plaintext, aad)
+            sealed = seal(material, DomainSeparationLabel.CUSTOMER_CIPHERTEXT, nonce, plaintext, aad)
             return CiphertextBlob(key.metadata.key_id, version, nonce, sealed).encode()
 
         return encrypt
 
-    def reuse_derived_keys(self) -> AbstractContextManager[None]:
+    def cache_derived_keys_during_batch(self) -> AbstractContextManager[None]:
         """Change nothing: each ciphertext has a message key of its own."""
         return nullcontext()
 
     def decrypt(self, key: VerifiedKeyRecord, blob: CiphertextBlob, encryption_context: Mapping[str, str]) -> bytearray:
         """Decrypt with the version named in the blob."""
-        material = self._open_material(key, key.metadata.get_local_version_number(blob.version))
+        material = self._open_material(key, key.metadata.map_key_version_to_this_region(blob.version))
         aad = blob.build_aad(encryption_context)
-        return bytearray(unseal(material, Label.CUSTOMER_CIPHERTEXT, blob.nonce, blob.sealed, aad))
+        return bytearray(unseal(material, DomainSeparationLabel.CUSTOMER_CIPHERTEXT, blob.nonce, blob.sealed, aad))
 
     def generate_random(self, size: int) -> bytearray:
         """Return bytes derived from the seed."""
         return bytearray(self._random.randbytes(size))
 
-    def generate_key_token(self, metadata: KeyMetadata, version: int) -> NewKeyToken:
+    def generate_encrypted_key_material(self, metadata: KeyMetadata, version: int) -> NewEncryptedKeyMaterial:
         """Seal new material."""
         return self.seal_material(
             metadata,
@@ -116,7 +116,7 @@ class SimulatedVault:
             _identify_material(metadata, Secret.from_buffer(bytearray(self._generate_material(metadata.spec)))),
         )
 
-    def generate_wrapping_key(self, metadata: KeyMetadata, claims: ImportClaims) -> WrappingKey:
+    def generate_wrapping_key(self, metadata: KeyMetadata, claims: KeyImportParameters) -> WrappingKey:
         """Seal a fixed private key for each spec."""
         private_key = fixed_rsa_keys.private_key(spec=claims.spec)
         content = bytes(import_token.encode_content(claims, private_key))
@@ -137,11 +137,13 @@ class SimulatedVault:
         unwrapped = unwrap_imported_material(token.claims.spec, token.private_key.view, token.claims.algorithm, wrapped)
         return _identify_material(metadata, Secret.from_buffer(parse_imported_material(metadata.spec, unwrapped)))
 
-    def seal_material(self, metadata: KeyMetadata, version: int, material: PlaintextMaterial) -> NewKeyToken:
+    def seal_material(
+        self, metadata: KeyMetadata, version: int, material: PlaintextMaterial
+    ) -> NewEncryptedKeyMaterial:
         """Seal imported material."""
         self.materials.append(bytes(material.secret.view))
         change = self._seal_key_token(metadata, version, bytes(material.secret.view))
-        return NewKeyToken(change, material.id, material.public_key)
+        return NewEncryptedKeyMaterial(change, material.id, material.public_key)
 
     def promote_pending_material(self, key: VerifiedKeyRecord, version: int) -> KeyTokenChange:
         """Seal pending material as a new version."""
@@ -155,7 +157,7 @@ class SimulatedVault:
         for version in [candidate for candidate in key.metadata.versions if candidate.has_material]:
             binding = _make_binding(key.metadata, version.number)
             material = self._open_material(key, version.number)
-            content = seal(under.view, Label.SUSPENDED_MATERIAL, bytes(NONCE_BYTES), material, binding)
+            content = seal(under.view, DomainSeparationLabel.SUSPENDED_MATERIAL, bytes(NONCE_BYTES), material, binding)
             token = self._seal(SealedContentType.SUSPENDED_KEY_TOKEN, content, binding)
             tokens.append(KeyTokenChange(version.number, self.domain_key_id, token))
         return SuspendedMaterial(owner, lock, tuple(tokens))
@@ -164,13 +166,15 @@ class SimulatedVault:
         """Unwrap a suspended key's lock with the owner's private key."""
         return wrapping.unwrap_suspension_key(private_key, suspended.lock, suspended.holder, fixed_rsa_keys.check_once)
 
-    def reinstate(self, key: VerifiedKeyRecord, lock_key: Secret) -> tuple[KeyTokenChange, ...]:
+    def reinstate_suspended_key(self, key: VerifiedKeyRecord, lock_key: Secret) -> tuple[KeyTokenChange, ...]:
         """Return the material to the domain key."""
         tokens = []
         for version in [candidate for candidate in key.metadata.versions if candidate.has_material]:
             binding = _make_binding(key.metadata, version.number)
             content = self._open(SealedContentType.SUSPENDED_KEY_TOKEN, key.get_token(version.number), binding)
-            material = unseal(lock_key.view, Label.SUSPENDED_MATERIAL, bytes(NONCE_BYTES), content, binding)
+            material = unseal(
+                lock_key.view, DomainSeparationLabel.SUSPENDED_MATERIAL, bytes(NONCE_BYTES), content, binding
+            )
             tokens.append(self._seal_key_token(key.metadata, version.number, material))
         return tuple(tokens)
 

@@ -45,7 +45,7 @@ from keystead.host.config.schema import (
 from keystead.host.config.service_table import TlsServerSettings
 from keystead.host.config.toml_io import dump, load
 from keystead.host.data_directory import DataDirectory, Installation
-from keystead.host.service_names import format_socket_address, locate_link_service_key, read_module_list
+from keystead.host.service_names import format_socket_address, locate_key_of_other_host, read_module_list
 
 ROOT = Path(__file__).parents[2]
 CHART = ROOT / "deploy" / "helm" / "keystead"
@@ -78,7 +78,7 @@ def test_the_objects_have_what_the_pods_mount(tmp_path: Path) -> None:
         (tmp_path / path).parent.mkdir(exist_ok=True)
         (tmp_path / path).write_text(path)
     for role in ROLES:
-        key = tmp_path / locate_link_service_key(format_host_name(role))
+        key = tmp_path / locate_key_of_other_host(format_host_name(role))
         key.parent.mkdir(parents=True)
         key.write_text(f"link of {role}")
     (tmp_path / "audit").mkdir()
@@ -110,7 +110,7 @@ def made_of(folder: Path, roles: Iterable[str]) -> list[dict[str, Any]]:
     """Return the objects of a data directory that has the files of these roles."""
     (folder / "domain").mkdir(exist_ok=True)
     for role in roles:
-        for path in (folder / role / "key", folder / locate_link_service_key(format_host_name(role))):
+        for path in (folder / role / "key", folder / locate_key_of_other_host(format_host_name(role))):
             path.parent.mkdir(parents=True)
             path.touch()
     return build_objects(folder, CHOICES, INSTALLATION, {})["items"]

@@ -10,7 +10,7 @@ ROOT = Path(__file__).parents[2]
 SOURCE = ROOT / "src" / "keystead"
 FILES = [path for folder in ("bootstrap", "services", "transport") for path in (SOURCE / folder).rglob("*.py")]
 LOGGING = {"log", "log_throttled", "info", "warning", "error", "_report", "_report_failure", "report"}
-WITH_REASON = {"_create_partner_domain_error_logger", "create_throttled_logger"}
+WITH_REASON = {"_create_logger_for_reload_errors", "create_throttled_logger"}
 """Functions that return one which logs this event with a reason."""
 LEVELS = {"info", "warning", "error"}
 COMPUTED = {

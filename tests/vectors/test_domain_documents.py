@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from keystead.core.domain import change_request, genesis, succession
-from keystead.core.domain.promise import require_install_promises
+from keystead.core.domain.promise import require_promises_to_install_domain_token
 from keystead.core.domain.state import RootSecretStorageKind
 from keystead.errors import Refusal
 from keystead.primitives.hpke import RecipientKey
@@ -61,7 +61,7 @@ def test_each_domain_token_has_its_outcome(vector: Vector) -> None:
     outcome = "ok"
     try:
         state = genesis.verify_genesis(bytes.fromhex(TOKENS["genesis"]))
-        successor = succession.verify_next_token(state, state.domain, token, TOKENS["now"])
+        successor = succession.verify_next_domain_token(state, state.domain, token, TOKENS["now"])
         recipient = module(vector["recipient"])
         opened = open_domain_keys(successor, recipient.id, recipient.sealing)
         assert {key.hex(): secret.view.hex() for key, secret in opened.items()} == TOKENS["domain_keys"]
@@ -73,9 +73,9 @@ def test_each_domain_token_has_its_outcome(vector: Vector) -> None:
 def test_the_promises_of_the_vectors_suffice() -> None:
     """Both members have promised the token."""
     state = genesis.verify_genesis(bytes.fromhex(TOKENS["genesis"]))
-    successor = succession.verify_next_token(state, state.domain, bytes.fromhex(TOKENS["token"]), TOKENS["now"])
+    successor = succession.verify_next_domain_token(state, state.domain, bytes.fromhex(TOKENS["token"]), TOKENS["now"])
     promises = map(bytes.fromhex, TOKENS["promises"].values())
-    require_install_promises(state, state.domain, successor, promises)
+    require_promises_to_install_domain_token(state, state.domain, successor, promises)
 
 
 def edited(base: str, vector: Vector) -> bytes:

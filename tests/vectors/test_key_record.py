@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from keystead.core.keys.record import KeyRecord, open_record
+from keystead.core.keys.record import KeyRecord, verify_key_record
 from keystead.errors import RecordError
 
 FILE = Path(__file__).parents[2] / "spec" / "vectors" / "key-record.json"
@@ -20,8 +20,8 @@ def test_vector(name: str) -> None:
     attachments = {kind: bytes.fromhex(content) for kind, content in vector["attachments"].items()}
     record = KeyRecord(b"sealed", tokens, attachments)
     if vector["outcome"] == "ok":
-        key = open_record(bytes.fromhex(vector["head"]), record)
+        key = verify_key_record(bytes.fromhex(vector["head"]), record)
         assert (key.tokens, key.attachments) == (tokens, attachments)
         return
     with pytest.raises(RecordError):
-        open_record(bytes.fromhex(vector["head"]), record)
+        verify_key_record(bytes.fromhex(vector["head"]), record)

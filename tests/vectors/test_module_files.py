@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from keystead.errors import OperatorError
-from keystead.services.security_module.state.root_slot import FileRootSecretStorage
+from keystead.services.security_module.state.root_slot import RootSecretsInFiles
 from keystead.services.security_module.state.store import MEMBERSHIP_RECORD_CODEC, open_state_store
 from tests.simulators.simulated_host import MemoryDisk, SeededRandomness
 
@@ -28,10 +28,10 @@ def test_vector(name: str) -> None:
     before = disk.snapshot()
     if vector["outcome"] != "ok":
         with pytest.raises(OperatorError):
-            open_state_store(FileRootSecretStorage(disk, randomness), disk, randomness)
+            open_state_store(RootSecretsInFiles(disk, randomness), disk, randomness)
         assert disk.snapshot() == before
         return
-    state_store = open_state_store(FileRootSecretStorage(disk, randomness), disk, randomness)
+    state_store = open_state_store(RootSecretsInFiles(disk, randomness), disk, randomness)
     found = {
         "signing": state_store.identity.signing.get_secret().view.hex(),
         "sealing": state_store.identity.sealing.get_secret().view.hex(),

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from keystead.core.protocols.module_session.frame import ConnectionIdentity, create_module_endpoint
+from keystead.core.protocols.module_session.frame import ConnectionIdentity, create_server_endpoint
 from keystead.core.protocols.module_session.handshake import verify_hello
 from keystead.core.protocols.module_session.messages import Greeting
 from keystead.errors import Refusal
@@ -54,7 +54,7 @@ def _last_content(vector: dict[str, Any]) -> bytearray:
         incarnation=bytes.fromhex(vector["incarnation"]),
         connection=bytes.fromhex(vector["connection"]),
     )
-    receiver = create_module_endpoint(bytes.fromhex(vector["session_key"]), route).receiver
+    receiver = create_server_endpoint(bytes.fromhex(vector["session_key"]), route).receiver
     *before, last = [bytes.fromhex(frame) for frame in vector["frames"]]
     for frame in before:
         receiver.open(frame)

@@ -13,8 +13,8 @@ from keystead.core.tokens.envelope import Envelope, SealedContentType
 from keystead.core.tokens.key_token import get_material_sizes
 from keystead.errors import FormatError, Refusal
 from keystead.identifiers import AccountId, DomainId, KeyId, Region
-from keystead.primitives.labels import Label
-from keystead.primitives.opening import open_key
+from keystead.primitives.labels import DomainSeparationLabel
+from keystead.primitives.opening import decrypt_secret
 from keystead.primitives.sealing import NONCE_BYTES, MessageKey
 from keystead.primitives.wrapping import unwrap_suspension_key
 from keystead.services.security_module.requests import sessions as operator_key_token
@@ -30,7 +30,9 @@ def open_blob(vector: Vector) -> None:
     assert blob.encode() == encoded
     aad = blob.build_aad(vector["encryption_context"])
     material = bytes.fromhex(vector["material"])
-    label = Label.CUSTOMER_CIPHERTEXT if blob.number is None else Label.CIPHERTEXT_SERIES
+    label = (
+        DomainSeparationLabel.CUSTOMER_CIPHERTEXT if blob.number is None else DomainSeparationLabel.CIPHERTEXT_SERIES
+    )
     plaintext = MessageKey(material, label, blob.nonce).unseal(blob.sealed, aad, blob.number or 0)
     assert plaintext.hex() == vector["plaintext"]
     assert (blob.key_id, blob.version) == (vector["key_id"], vector["version"])
@@ -45,7 +47,9 @@ def open_key_token(vector: Vector) -> None:
     assert envelope.encode() == encoded
     bound = _binding(vector)
     domain_key = bytes.fromhex(vector["domain_key"])
-    with open_key(domain_key, Label.KEY_TOKEN, envelope.nonce, envelope.sealed, envelope.build_aad(bound)) as material:
+    with decrypt_secret(
+        domain_key, DomainSeparationLabel.KEY_TOKEN, envelope.nonce, envelope.sealed, envelope.build_aad(bound)
+    ) as material:
         if len(material) not in get_material_sizes(vector["spec"]):
             raise FormatError("material of the wrong size")
         assert material.view.hex() == vector["material"]
@@ -57,7 +61,9 @@ def open_operator_key_token(vector: Vector) -> None:
     envelope = Envelope.decode(bytes.fromhex(vector["token"]), SealedContentType.OPERATOR_KEY_TOKEN)
     aad = envelope.build_aad(operator_key_token.build_associated_data(DomainId(bytes.fromhex(vector["domain"]))))
     domain_key = bytes.fromhex(vector["domain_key"])
-    with open_key(domain_key, Label.OPERATOR_KEY_TOKEN, envelope.nonce, envelope.sealed, aad) as packed:
+    with decrypt_secret(
+        domain_key, DomainSeparationLabel.OPERATOR_KEY_TOKEN, envelope.nonce, envelope.sealed, aad
+    ) as packed:
         claims = operator_key_token.unpack_claims(packed.view)
         assert packed.view[: operator_key_token.SESSION_KEY_BYTES].hex() == vector["session_key"]
     assert (claims.operator.hex(), claims.issued, claims.expires) == (
@@ -73,7 +79,7 @@ def open_import_token(vector: Vector) -> None:
     key = AccountId(vector["account"]), Region(vector["region"]), KeyId(vector["key_id"])
     aad = envelope.build_aad(import_token.build_import_associated_data(*key))
     domain_key = bytes.fromhex(vector["domain_key"])
-    with open_key(domain_key, Label.IMPORT_TOKEN, envelope.nonce, envelope.sealed, aad) as packed:
+    with decrypt_secret(domain_key, DomainSeparationLabel.IMPORT_TOKEN, envelope.nonce, envelope.sealed, aad) as packed:
         claims, private_key = import_token.parse_content(packed.view)
         assert private_key.hex() == vector["private_key"]
     assert (claims.spec, claims.algorithm, claims.expires) == (
@@ -88,10 +94,10 @@ def open_suspended_key_token(vector: Vector) -> None:
     envelope = Envelope.decode(bytes.fromhex(vector["token"]), SealedContentType.SUSPENDED_KEY_TOKEN)
     bound = _binding(vector)
     domain_key, lock_key = (bytes.fromhex(vector[name]) for name in ("domain_key", "lock_key"))
-    label, aad = Label.SUSPENDED_KEY_TOKEN, envelope.build_aad(bound)
-    with open_key(domain_key, label, envelope.nonce, envelope.sealed, aad) as content:
+    label, aad = DomainSeparationLabel.SUSPENDED_KEY_TOKEN, envelope.build_aad(bound)
+    with decrypt_secret(domain_key, label, envelope.nonce, envelope.sealed, aad) as content:
         nonce, sealed = bytes(content.view[:NONCE_BYTES]), bytes(content.view[NONCE_BYTES:])
-    with open_key(lock_key, Label.SUSPENDED_MATERIAL, nonce, sealed, bound) as material:
+    with decrypt_secret(lock_key, DomainSeparationLabel.SUSPENDED_MATERIAL, nonce, sealed, bound) as material:
         assert material.view.hex() == vector["material"]
 
 

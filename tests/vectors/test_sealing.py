@@ -6,8 +6,8 @@ from pathlib import Path
 import pytest
 
 from keystead.errors import SealError
-from keystead.primitives.labels import Label
-from keystead.primitives.opening import open_key
+from keystead.primitives.labels import DomainSeparationLabel
+from keystead.primitives.opening import decrypt_secret
 from keystead.primitives.sealing import unseal
 
 FILE = Path(__file__).parents[2] / "spec" / "vectors" / "sealing.json"
@@ -19,11 +19,11 @@ def test_vector(name: str) -> None:
     """Both ways to open return the plaintext of a valid vector and refuse every other."""
     vector = VECTORS[name]
     key, nonce, sealed, aad = (bytes.fromhex(vector[field]) for field in ("key", "nonce", "sealed", "aad"))
-    label = Label(bytes.fromhex(vector["label"]))
+    label = DomainSeparationLabel(bytes.fromhex(vector["label"]))
     if vector["outcome"] == "ok":
         assert unseal(key, label, nonce, sealed, aad).hex() == vector["plaintext"]
-        assert open_key(key, label, nonce, sealed, aad).view.hex() == vector["plaintext"]
+        assert decrypt_secret(key, label, nonce, sealed, aad).view.hex() == vector["plaintext"]
         return
-    for opening in (unseal, open_key):
+    for opening in (unseal, decrypt_secret):
         with pytest.raises(SealError):
             opening(key, label, nonce, sealed, aad)

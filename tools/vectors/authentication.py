@@ -3,22 +3,22 @@
 import msgspec
 
 from keystead.core.protocols.authentication import (
-    AuthenticatedVerdict,
     AuthenticationBatch,
     AuthenticationRequest,
+    AuthenticationResultBatch,
+    AuthenticationSuccess,
     Challenge,
     ChallengeResponse,
-    DenialVerdict,
-    DivergedIdentityStoreRequest,
     IdentityStoreResponse,
+    IdentityStoreSyncRequest,
     IdentityStoreUpdateRequest,
     KeyStoreRegistryKeysRequest,
     KeyStoreRegistryKeysResponse,
-    KmipBatch,
     KmipRequest,
+    KmipRequestBatch,
+    RequestDenial,
     ResealBucketRecordsRequest,
     ResealBucketRecordsResponse,
-    VerdictBatch,
     encode,
 )
 from keystead.identifiers import AccountId, OperatorId, Region
@@ -36,16 +36,14 @@ _KMIP_REQUEST = KmipRequest(bytes(range(32)), _REGION, "Keystead.GetKmipObject",
 _REGISTER_REQUEST = IdentityStoreUpdateRequest(
     operator=_INTRODUCTION.operator, nonce=bytes(32), recipient=bytes(1216), generation=7, key_id=bytes(range(8))
 )
-_DIFFERING_REQUEST = DivergedIdentityStoreRequest(
-    **msgspec.structs.asdict(_REGISTER_REQUEST), fingerprint=bytes(range(32))
-)
+_DIFFERING_REQUEST = IdentityStoreSyncRequest(**msgspec.structs.asdict(_REGISTER_REQUEST), fingerprint=bytes(range(32)))
 _REGISTER = IdentityStoreResponse(_INTRODUCTION.operator, b"sealed register", b"sealed key")
 _KEYS_REQUEST = KeyStoreRegistryKeysRequest(bytes(range(32)), bytes(1216), _INTRODUCTION.signature)
 _KEYS = KeyStoreRegistryKeysResponse(_INTRODUCTION.operator, b"sealed keys")
-_VERDICTS = VerdictBatch(
+_VERDICTS = AuthenticationResultBatch(
     7,
     (b"token", b""),
-    (AuthenticatedVerdict(b"proof", 0, _ACCOUNT, _REGION), DenialVerdict("AccessDeniedException", None)),
+    (AuthenticationSuccess(b"proof", 0, _ACCOUNT, _REGION), RequestDenial("AccessDeniedException", None)),
 )
 
 
@@ -64,12 +62,12 @@ def generate() -> list[Vector]:
             _encode_batch_with_names(_ACCOUNT, f"arn:aws:iam::{_ACCOUNT}:role/app"),
         ),
         _make_vector("ok: empty batch", "service", "ok", encode(AuthenticationBatch(7, ()))),
-        _make_vector("ok: KMIP batch", "service", "ok", encode(KmipBatch(7, (_KMIP_REQUEST,)))),
+        _make_vector("ok: KMIP batch", "service", "ok", encode(KmipRequestBatch(7, (_KMIP_REQUEST,)))),
         _make_vector(
             "KMIP batch with a short fingerprint",
             "service",
             "FormatError",
-            encode(KmipBatch(7, (msgspec.structs.replace(_KMIP_REQUEST, fingerprint=bytes(20)),))),
+            encode(KmipRequestBatch(7, (msgspec.structs.replace(_KMIP_REQUEST, fingerprint=bytes(20)),))),
         ),
         _make_vector("ok: challenge", "front end", "ok", encode(_CHALLENGE)),
         _make_vector("ok: verdicts", "front end", "ok", verdicts),
@@ -138,8 +136,10 @@ def _encode_batch_with_names(*names: str) -> bytes:
     return encode(AuthenticationBatch(7, (msgspec.structs.replace(_REQUEST, named_principals=names),)))
 
 
-def _make_verdicts(voucher_index: int) -> VerdictBatch:
-    return VerdictBatch(7, (b"token",), (AuthenticatedVerdict(b"proof", voucher_index, _ACCOUNT, _REGION),))
+def _make_verdicts(voucher_index: int) -> AuthenticationResultBatch:
+    return AuthenticationResultBatch(
+        7, (b"token",), (AuthenticationSuccess(b"proof", voucher_index, _ACCOUNT, _REGION),)
+    )
 
 
 def _make_vector(name: str, to: str, outcome: str, message: bytes) -> Vector:

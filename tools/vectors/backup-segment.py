@@ -1,7 +1,7 @@
 """Generates the vectors of ``spec/continuous-backup.md``, section 2."""
 
 from keystead.core.backup_segments import (
-    JOURNAL_START_CHECKPOINT,
+    EMPTY_JOURNAL_CHECKPOINT,
     SEGMENT_CODEC,
     Segment,
     SegmentChain,
@@ -9,7 +9,7 @@ from keystead.core.backup_segments import (
     derive_stream_id,
     seal_segment,
 )
-from keystead.core.journal import build_epoch_entry
+from keystead.core.journal import build_journal_reset_entry
 from tools.sealed_vectors import Vector, derive_bytes, make_damage_vectors
 
 _TIME = 1_700_000_000_000
@@ -23,8 +23,8 @@ def generate() -> list[Vector]:
         chain=SegmentChain(1, _TIME, 0, follows_rollback=False),
         previous=SegmentReference(1, derive_bytes("backup previous segment", 32)),
         time=_TIME + 5_000,
-        after=JOURNAL_START_CHECKPOINT,
-        entries=(build_epoch_entry(None, _TIME),),
+        after=EMPTY_JOURNAL_CHECKPOINT,
+        entries=(build_journal_reset_entry(None, _TIME),),
         is_complete=True,
         domain_version=1,
         generations={"credentials": 7},

@@ -37,7 +37,7 @@ class _SeededRandomness:
 _KEYS = {name: OperatorKey.generate(_SeededRandomness(name), name) for name in _NAMES}
 _OPERATORS = {
     name: Operator.from_public_key(
-        name, key.public, frozenset({Permission.SERVE if name == "front-end" else Permission.GOVERN})
+        name, key.public_key, frozenset({Permission.SERVE if name == "front-end" else Permission.GOVERN})
     )
     for name, key in _KEYS.items()
 }
@@ -48,8 +48,8 @@ _BODY = genesis.encode_body(
     members=[
         Member.from_public_keys(
             "module-1",
-            IdentityKey.generate(_SeededRandomness("identity")).public,
-            RecipientKey.generate(_SeededRandomness("sealing")).public,
+            IdentityKey.generate(_SeededRandomness("identity")).public_key,
+            RecipientKey.generate(_SeededRandomness("sealing")).public_key,
         )
     ],
     operators=[_OPERATORS[name] for name in ("ada", "ben", "cleo", "front-end")],
@@ -158,5 +158,5 @@ def _append_field(request: bytes) -> bytes:
 
 
 def _pad_version(request: bytes) -> bytes:
-    start = 1 + len(cbor2.dumps(change_request.DOCUMENT_PURPOSE_LABEL))
+    start = 1 + len(cbor2.dumps(change_request.CHANGE_REQUEST_TYPE_NAME))
     return request[:start] + b"\x18\x01" + request[start + 1 :]

@@ -2,7 +2,7 @@
 
 from keystead.core.tokens.ciphertext_blob import CiphertextBlob, build_ciphertext_associated_data
 from keystead.identifiers import KeyId
-from keystead.primitives.labels import Label
+from keystead.primitives.labels import DomainSeparationLabel
 from keystead.primitives.sealing import seal
 from tools.sealed_vectors import Vector, derive_bytes, make_damage_vectors, overwrite_bytes
 
@@ -54,7 +54,11 @@ def generate() -> list[Vector]:
 
 def _make_vector(name: str, key: KeyId, version: int, plaintext: bytes, context: dict[str, str]) -> Vector:
     sealed = seal(
-        _MATERIAL, Label.CUSTOMER_CIPHERTEXT, _NONCE, plaintext, build_ciphertext_associated_data(key, version, context)
+        _MATERIAL,
+        DomainSeparationLabel.CUSTOMER_CIPHERTEXT,
+        _NONCE,
+        plaintext,
+        build_ciphertext_associated_data(key, version, context),
     )
     return {
         "name": name,

@@ -2,7 +2,7 @@
 
 from keystead.core.tokens.ciphertext_blob import BATCH_BLOB_FORMAT, CiphertextBlob, build_ciphertext_associated_data
 from keystead.identifiers import KeyId
-from keystead.primitives.labels import Label
+from keystead.primitives.labels import DomainSeparationLabel
 from keystead.primitives.sealing import MessageKey
 from tools.sealed_vectors import Vector, derive_bytes, make_damage_vectors, overwrite_bytes
 
@@ -41,7 +41,7 @@ def generate() -> list[Vector]:
 
 def _make_vector(name: str, number: int, plaintext: bytes, context: dict[str, str]) -> Vector:
     bound = build_ciphertext_associated_data(_KEY, _VERSION, context, BATCH_BLOB_FORMAT)
-    sealed = MessageKey(_MATERIAL, Label.CIPHERTEXT_SERIES, _NONCE).seal(plaintext, bound, number)
+    sealed = MessageKey(_MATERIAL, DomainSeparationLabel.CIPHERTEXT_SERIES, _NONCE).seal(plaintext, bound, number)
     return {
         "name": name,
         "outcome": "ok",

@@ -5,22 +5,22 @@ import msgspec
 from keystead.core.protocols.coordination import (
     REQUEST_CODEC,
     RESPONSE_CODEC,
-    AbandonInstallationRequest,
+    AbandonDomainTokenRequest,
     AcceptedResponse,
-    AwaitInstallationRequest,
     DomainStatus,
     DomainStatusRequest,
     ErrorResponse,
+    InstallDomainTokenRequest,
     InstalledVersion,
-    InstallTokenRequest,
     ModuleStatus,
+    WaitForDomainVersionRequest,
 )
 from keystead.errors import QuorumNotMet
 from keystead.identifiers import DomainId, ModuleId, OperatorId
 
 Vector = dict[str, str]
 _HASH = bytes(range(32))
-_INSTALL = InstallTokenRequest(b"token", OperatorId(bytes(range(16))), b"signature")
+_INSTALL = InstallDomainTokenRequest(b"token", OperatorId(bytes(range(16))), b"signature")
 _MODULE = ModuleStatus(ModuleId(bytes(16)), "module-1", reachable=True, incarnation=bytes(16), version=3)
 _UNREACHABLE_MODULE = ModuleStatus(
     ModuleId(bytes(16)), "module-2", reachable=False, trouble="the module was never reached"
@@ -33,13 +33,15 @@ def generate() -> list[Vector]:
     install, status = REQUEST_CODEC.encode(_INSTALL), RESPONSE_CODEC.encode(_STATUS)
     return [
         _make_vector("ok: install", "coordinator", "ok", install),
-        _make_vector("ok: await installation", "coordinator", "ok", REQUEST_CODEC.encode(AwaitInstallationRequest(4))),
+        _make_vector(
+            "ok: await installation", "coordinator", "ok", REQUEST_CODEC.encode(WaitForDomainVersionRequest(4))
+        ),
         _make_vector("ok: read status", "coordinator", "ok", REQUEST_CODEC.encode(DomainStatusRequest())),
         _make_vector(
             "ok: abandon an installation",
             "coordinator",
             "ok",
-            REQUEST_CODEC.encode(AbandonInstallationRequest(b"approved")),
+            REQUEST_CODEC.encode(AbandonDomainTokenRequest(b"approved")),
         ),
         _make_vector("ok: accepted", "operator", "ok", RESPONSE_CODEC.encode(AcceptedResponse(4))),
         _make_vector("ok: installed", "operator", "ok", RESPONSE_CODEC.encode(InstalledVersion(4, _HASH))),

@@ -6,10 +6,10 @@ from msgspec.structs import replace
 
 from keystead.core.audit.accounts import AccountHashChainTracker
 from keystead.core.audit.blocks import (
-    EMPTY_ACCOUNT_CHAIN_END,
-    AccountBlock,
+    HEAD_OF_EMPTY_HASH_CHAIN,
     AuditRecord,
     RecordBlock,
+    RecordsByAccountBlock,
     encode_audited_claims,
 )
 from keystead.core.protocols.event_lookup import (
@@ -18,14 +18,14 @@ from keystead.core.protocols.event_lookup import (
     SIGNED_CHAIN_HEAD_CODEC,
     UNBOUNDED_END_MS,
     AuditTrailEvents,
-    EventLookupAuthorization,
+    AuthorizedLookupQuery,
     EventPageRequest,
     EventQuery,
     SignedAuditChainHead,
 )
-from keystead.core.protocols.proof import SharedClaims
+from keystead.core.protocols.proof import CallerClaims
 from keystead.identifiers import ModuleId, OperatorId, Region
-from keystead.primitives.labels import Label
+from keystead.primitives.labels import DomainSeparationLabel
 from keystead.primitives.openssh import OperatorKey
 from keystead.primitives.secret import Buffer
 
@@ -46,7 +46,7 @@ class _CountingRandomness:
 
 _SIGNING: Final = OperatorKey.generate(_CountingRandomness(), "module")
 _QUERY: Final = EventQuery(_ACCOUNT, 0, UNBOUNDED_END_MS)
-_PERMIT: Final = EventLookupAuthorization(_MODULE, _NOW + 30_000, EventPageRequest(_QUERY, "", 50))
+_PERMIT: Final = AuthorizedLookupQuery(_MODULE, _NOW + 30_000, EventPageRequest(_QUERY, "", 50))
 
 
 def generate() -> list[Vector]:
@@ -55,7 +55,7 @@ def generate() -> list[Vector]:
     answer = _make_response()
     first, *others = answer.uses
     other = SIGNED_CHAIN_HEAD_CODEC.encode(
-        SignedAuditChainHead(_MODULE, _NOW, "444455556666", EMPTY_ACCOUNT_CHAIN_END, 0), _SIGNING.sign_ed25519
+        SignedAuditChainHead(_MODULE, _NOW, "444455556666", HEAD_OF_EMPTY_HASH_CHAIN, 0), _SIGNING.sign_ed25519
     )
     return [
         _make_permit_vector("permit", "ok", permit),
@@ -95,7 +95,7 @@ def generate() -> list[Vector]:
 
 def _make_response(action: str = "Encrypt") -> AuditTrailEvents:
     """Return an event reader's response for a module that has processed three frames of requests."""
-    caller = SharedClaims(
+    caller = CallerClaims(
         f"arn:aws:iam::{_ACCOUNT}:root", _ACCOUNT, Region("eu-central-1"), action, OperatorId(bytes(16)), {}
     )
     accounts, uses = AccountHashChainTracker(2, {}), list[bytes]()
@@ -105,7 +105,7 @@ def _make_response(action: str = "Encrypt") -> AuditTrailEvents:
             RecordBlock(_NOW - 1000 + number, (encode_audited_claims(caller),), (_KEY,), (use,))
         )
         accounts.commit_block(0)
-        uses += block.accounts if isinstance(block, AccountBlock) else ()
+        uses += block.accounts if isinstance(block, RecordsByAccountBlock) else ()
     stated = SignedAuditChainHead(_MODULE, _NOW, _ACCOUNT, accounts.get_chain_head(_ACCOUNT), 0)
     return AuditTrailEvents(
         _MODULE,
@@ -118,7 +118,7 @@ def _make_response(action: str = "Encrypt") -> AuditTrailEvents:
 
 
 def _sign_with_wrong_label(stated: bytes) -> bytes:
-    return _SIGNING.sign_ed25519(Label.ACCOUNT_END, stated)
+    return _SIGNING.sign_ed25519(DomainSeparationLabel.ACCOUNT_END, stated)
 
 
 def _make_permit_vector(name: str, outcome: str, encoded: bytes, *, module: bytes = _MODULE, now: int = _NOW) -> Vector:

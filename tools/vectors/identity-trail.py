@@ -18,16 +18,16 @@ from keystead.core.audit.identity_events import (
     build_host_event,
     build_identity_block,
 )
-from keystead.core.audit.writing import ServiceSigner
+from keystead.core.audit.writing import OperatorKeySigner
 from keystead.core.domain.state import Permission
-from keystead.core.protocols.proof import SharedClaims
+from keystead.core.protocols.proof import CallerClaims
 from keystead.primitives.digest import Mac
-from keystead.primitives.labels import Label
+from keystead.primitives.labels import DomainSeparationLabel
 from tests.simulators.parties import FIXED_NOW_MS, person
 from tools.sealed_vectors import Vector, compute_edits, flip_bit
 
 _SERVICE = person("authentication", Permission.VOUCH)
-_SIGNER: Final = ServiceSigner(_SERVICE.key)
+_SIGNER: Final = OperatorKeySigner(_SERVICE.key)
 _BLOCK_MAC: Final = Mac(bytes(32))
 """An arbitrary key, because only the service can verify the tags."""
 _ACCOUNT: Final = "111122223333"
@@ -41,7 +41,7 @@ def generate() -> dict[str, Any]:
         build_host_event(bytes(15) + b"\1", "ada", "principal-put", _SERVICE.operator.id),
         concerned={IDENTITY_STORE_RESOURCE: {"generation": "2", "sha256": "00" * 32}, _ROLE: {"change": "created"}},
     )
-    root = SharedClaims(_ROOT, _ACCOUNT, "us-east-1", "iam:DeleteRole", _SERVICE.operator.id, {})
+    root = CallerClaims(_ROOT, _ACCOUNT, "us-east-1", "iam:DeleteRole", _SERVICE.operator.id, {})
     refused = IdentityAuditEvent(bytes(15) + b"\2", root, {_ROLE: {}}, "DeleteConflict")
     first, digest = _write_audit_file(_make_header(), build_identity_block([made], FIXED_NOW_MS))
     begun = replace(_make_header(), part=2, uses=1, previous=digest)
@@ -68,7 +68,7 @@ def generate() -> dict[str, Any]:
 
 
 def _make_header() -> ServiceAuditFileHeader:
-    return ServiceAuditFileHeader(1, _SIGNER.public.ed25519, 1, 0, INITIAL_CHAIN_DIGEST)
+    return ServiceAuditFileHeader(1, _SIGNER.public_key.ed25519, 1, 0, INITIAL_CHAIN_DIGEST)
 
 
 def _write_audit_file(*blocks: Block) -> tuple[bytes, bytes]:
@@ -78,6 +78,8 @@ def _write_audit_file(*blocks: Block) -> tuple[bytes, bytes]:
         written, digest = encode_block(block, digest, _BLOCK_MAC)
         part += written
     if len(blocks) > 1 and not isinstance(blocks[-1], SignatureBlock):
-        written, digest = encode_block(SignatureBlock(_SIGNER.sign(Label.AUDIT_TRAIL, digest)), digest, _BLOCK_MAC)
+        written, digest = encode_block(
+            SignatureBlock(_SIGNER.sign(DomainSeparationLabel.AUDIT_TRAIL, digest)), digest, _BLOCK_MAC
+        )
         part += written
     return part, digest

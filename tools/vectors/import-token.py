@@ -1,7 +1,7 @@
 """Generates the vectors of ``spec/imported-material.md``, section 2."""
 
 from keystead.core.tokens.envelope import Envelope, SealedContentType
-from keystead.core.tokens.import_token import ImportClaims, build_import_associated_data, encode_content
+from keystead.core.tokens.import_token import KeyImportParameters, build_import_associated_data, encode_content
 from keystead.identifiers import AccountId, DomainKeyId, KeyId, Region
 from keystead.primitives.sealing import seal
 from tools.sealed_vectors import Vector, derive_bytes, make_damage_vectors, overwrite_bytes
@@ -9,7 +9,7 @@ from tools.sealed_vectors import Vector, derive_bytes, make_damage_vectors, over
 _DOMAIN_KEY = derive_bytes("import token domain key", 32)
 _DOMAIN_KEY_ID = DomainKeyId(derive_bytes("import token domain key id", 16))
 _PRIVATE_KEY = derive_bytes("wrapping key", 64)
-_CLAIMS = ImportClaims("RSA_3072", "RSAES_OAEP_SHA_256", 1_790_086_400_000)
+_CLAIMS = KeyImportParameters("RSA_3072", "RSAES_OAEP_SHA_256", 1_790_086_400_000)
 _KEY = ("111122223333", "eu-central-1", "1234abcd-12ab-34cd-56ef-1234567890ab")
 _MIN_SEALED_BYTES = 2 + 16 + 16 + 48
 

@@ -19,8 +19,8 @@ from keystead.core.keys.metadata import (
     KeyMetadata,
     KeyVersion,
     KmipObjectMetadata,
+    LastUseOfKeyVersion,
     MultiRegionState,
-    OldKeyVersionLastUse,
     ReplayProtectionEntry,
     encode_metadata,
 )
@@ -82,7 +82,7 @@ def generate() -> list[Vector]:
     )
     left = changed(metadata, format=2, left_under=first.domain_key)
     old = changed(
-        metadata, format=3, old_uses=(OldKeyVersionLastUse(1, 1_790_000_000_123, "Decrypt", used.used_by or b""),)
+        metadata, format=3, old_uses=(LastUseOfKeyVersion(1, 1_790_000_000_123, "Decrypt", used.used_by or b""),)
     )
     other = hashlib.sha512(b"other token").digest()
     contradictions = {

@@ -6,7 +6,7 @@ import msgspec
 
 from keystead.core.protocols.key_store_requests import KeyStoreRequest, KeyStoreResponse, sign_request, sign_response
 from keystead.identifiers import ModuleId
-from keystead.primitives.labels import Label
+from keystead.primitives.labels import DomainSeparationLabel
 from keystead.primitives.openssh import OperatorKey
 from keystead.primitives.secret import Buffer
 
@@ -79,11 +79,11 @@ def generate() -> list[Vector]:
 
 def _sign_fields(fields: list[object]) -> bytes:
     stated = b"\x01" + msgspec.msgpack.encode(fields)
-    return stated + _SIGNING.sign_ed25519(Label.KEY_STORE_REQUEST, stated)
+    return stated + _SIGNING.sign_ed25519(DomainSeparationLabel.KEY_STORE_REQUEST, stated)
 
 
 def _sign_with_wrong_label(stated: bytes) -> bytes:
-    return _SIGNING.sign_ed25519(Label.KEY_STORE_RESPONSE, stated)
+    return _SIGNING.sign_ed25519(DomainSeparationLabel.KEY_STORE_RESPONSE, stated)
 
 
 def _flip_last_byte(encoded: bytes) -> bytes:

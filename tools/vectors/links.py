@@ -15,7 +15,7 @@ def generate() -> list[Vector]:
     """Return a vector for each message and each invalid case."""
     forward, newest = (
         links.OPENING_MESSAGE_CODEC.encode(links.ForwardConnectionRequest("module-1")),
-        links.MESSAGE_CODEC.encode(links.LatestVersionNotice(7, _HASH)),
+        links.MESSAGE_CODEC.encode(links.LatestDomainVersionNotice(7, _HASH)),
     )
     return [
         _make_vector("ok: forward", "link", "ok", forward),
@@ -29,17 +29,17 @@ def generate() -> list[Vector]:
             "ok: exchange documents",
             "link",
             "ok",
-            links.OPENING_MESSAGE_CODEC.encode(links.DomainDocumentSyncRequest(DomainId(_HASH))),
+            links.OPENING_MESSAGE_CODEC.encode(links.StartDomainSyncRequest(DomainId(_HASH))),
         ),
         _make_vector("ok: newest version", "exchange", "ok", newest),
         _make_vector(
-            "ok: fetch", "exchange", "ok", links.MESSAGE_CODEC.encode(links.FetchVersionRequest(8, (_MEMBER,)))
+            "ok: fetch", "exchange", "ok", links.MESSAGE_CODEC.encode(links.DomainVersionRequest(8, (_MEMBER,)))
         ),
         _make_vector(
             "ok: documents",
             "exchange",
             "ok",
-            links.MESSAGE_CODEC.encode(links.FetchVersionResponse(8, b"token", (b"promise",))),
+            links.MESSAGE_CODEC.encode(links.DomainVersionResponse(8, b"token", (b"promise",))),
         ),
         _make_vector(
             "ok: hosts", "exchange", "ok", links.MESSAGE_CODEC.encode(links.HostList(_HOST, (("host-b", _HOST),)))

@@ -2,7 +2,7 @@
 
 import msgspec
 
-from keystead.primitives.labels import Label
+from keystead.primitives.labels import DomainSeparationLabel
 from keystead.primitives.sealing import seal
 from tools.sealed_vectors import Vector, derive_bytes, flip_bit, overwrite_bytes
 
@@ -57,7 +57,7 @@ def _make_slot(generation: int) -> bytes:
 
 def _seal_file(content: bytes) -> bytes:
     header, nonce = b"\x01" + _GENERATION.to_bytes(8, "big"), derive_bytes("module file nonce", 16)
-    return header + nonce + seal(_SECRET, Label.ROOT_SLOT, nonce, content, header)
+    return header + nonce + seal(_SECRET, DomainSeparationLabel.ROOT_SLOT, nonce, content, header)
 
 
 def _make_valid_vector(slot: bytes, file: bytes) -> Vector:

@@ -13,7 +13,7 @@ from keystead.core.protocols.module_session.handshake import MAX_CLOCK_SKEW_MS, 
 from keystead.core.protocols.module_session.messages import Greeting
 from keystead.identifiers import DomainId, ModuleId, OperatorId
 from keystead.primitives.hpke import RecipientKey
-from keystead.primitives.labels import Label
+from keystead.primitives.labels import DomainSeparationLabel
 from keystead.primitives.openssh import OperatorKey
 
 Vector = dict[str, Any]
@@ -63,7 +63,7 @@ def _generate_hello_vectors() -> list[Vector]:
         module=_GREETING.module,
         incarnation=_GREETING.incarnation,
         connection_nonce=_GREETING.connection_nonce,
-        ephemeral=ephemeral.public,
+        ephemeral=ephemeral.public_key,
         nonce=_derive_bytes("hello nonce"),
         issued=_NOW,
     )
@@ -93,7 +93,7 @@ def _generate_hello_vectors() -> list[Vector]:
 
 def _sign_hello(fields: HelloMessage) -> bytes:
     stated = b"\x01" + msgspec.msgpack.encode(fields)
-    return stated + _KEY.sign_ed25519(Label.SESSION_HELLO, stated)
+    return stated + _KEY.sign_ed25519(DomainSeparationLabel.SESSION_HELLO, stated)
 
 
 def _make_hello_vector(name: str, outcome: str, hello: bytes, now: int = _NOW) -> Vector:

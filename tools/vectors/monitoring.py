@@ -16,7 +16,7 @@ def generate() -> list[Vector]:
     samples = (
         metrics.FRONT_END_REQUESTS_METRIC.sample(3, "Encrypt", "success"),
         Sample(metrics.QUEUE_WAIT_METRIC.name, ("modules", "eu-west-1"), 0.5, (7,)),
-        *durations.collect_samples(metrics.REQUEST_DURATION, "Encrypt"),
+        *durations.collect_samples(metrics.REQUEST_DURATION_METRIC, "Encrypt"),
     )
     full = REPORT_CODEC.encode(MonitoringReport("", samples))
     return [

@@ -3,7 +3,11 @@
 from keystead.core.tokens.envelope import Envelope, SealedContentType
 from keystead.identifiers import DomainId, DomainKeyId, OperatorId
 from keystead.primitives.sealing import seal
-from keystead.services.security_module.requests.sessions import SessionClaims, build_associated_data, pack_token_content
+from keystead.services.security_module.requests.sessions import (
+    SessionClaims,
+    build_associated_data,
+    encode_session_token_plaintext,
+)
 from tools.sealed_vectors import Vector, derive_bytes, make_damage_vectors, overwrite_bytes
 
 _DOMAIN_KEY = derive_bytes("operator key token domain key", 32)
@@ -16,7 +20,7 @@ _MIN_SEALED_BYTES = 2 + 16 + 16 + 48
 
 def generate() -> list[Vector]:
     """Return a vector for each valid or invalid case."""
-    packed = bytes(pack_token_content(_SESSION_KEY, _CLAIMS))
+    packed = bytes(encode_session_token_plaintext(_SESSION_KEY, _CLAIMS))
     good = _make_vector("ok", packed)
     token = bytes.fromhex(good["token"])
     parts = {"id of the domain key": 2, "nonce": 18, "session key": 40, "claims": 70, "tag": -33, "commitment": -1}

@@ -18,7 +18,7 @@ def generate() -> dict[str, str]:
     encoded = host.signed(**{name: text.encode() for name, text in certificates.items()})
     introduction = HOST_ANNOUNCEMENT_CODEC.decode(encoded)
     return {
-        "coordinator": host.coordinator.public.to_line(),
+        "coordinator": host.coordinator.public_key.to_line(),
         "domain": introduction.domain.hex(),
         "name": introduction.name,
         "address": introduction.address,

@@ -1,6 +1,6 @@
 """Generates the vectors of ``spec/module-files.md``, section 1, for files with a passphrase."""
 
-from keystead.primitives.labels import Label
+from keystead.primitives.labels import DomainSeparationLabel
 from keystead.primitives.sealing import seal, stretch_passphrase
 from tools.sealed_vectors import Vector, derive_bytes, flip_bit, overwrite_bytes
 
@@ -13,7 +13,7 @@ def generate() -> list[Vector]:
     header = b"\x01" + generation.to_bytes(8, "big") + derive_bytes("passphrase slot salt", 16)
     nonce = derive_bytes("passphrase slot nonce", 16)
     with stretch_passphrase(_PASSPHRASE, header[-16:]) as key:
-        file = header + nonce + seal(key.view, Label.PASSPHRASE_SLOT, nonce, secret, header)
+        file = header + nonce + seal(key.view, DomainSeparationLabel.PASSPHRASE_SLOT, nonce, secret, header)
 
     def wrong(name: str, content: bytes, passphrase: bytes = _PASSPHRASE) -> Vector:
         return {"name": name, "outcome": "refused", "passphrase": passphrase.hex(), "file": content.hex()}

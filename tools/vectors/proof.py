@@ -9,9 +9,9 @@ from keystead.core.protocols.proof import (
     MAX_CLOCK_SKEW_MS,
     PROOF_LIFETIME_MS,
     AuthenticationProofIssuer,
+    CallerClaims,
     IdentityPolicyClaims,
-    SharedClaims,
-    encode_shared_claims,
+    encode_caller_claims,
 )
 from keystead.core.protocols.sigv4.client_signature import CLIENT_SIGNATURE_CODEC
 from keystead.core.protocols.sigv4.verification import MAX_REQUEST_TIME_SKEW_MS
@@ -26,7 +26,7 @@ _BODY = b'{"KeyId":"alias/payroll","Plaintext":"aGVsbG8="}'
 _AUDIENCE = OperatorId(bytes(range(16, 32)))
 _HEADER_BYTES = 65
 """The size of everything before the shared claims."""
-_SHARED_CLAIMS = SharedClaims(
+_SHARED_CLAIMS = CallerClaims(
     principal="arn:aws:iam::111122223333:root",
     account="111122223333",
     region="eu-central-1",
@@ -111,7 +111,7 @@ def _generate_signature_vectors() -> list[Vector]:
     sent = CLIENT_SIGNATURE_CODEC.decode(signature)
     headers = dict(zip(sent.names.split(";"), sent.values, strict=True))
 
-    def vector(name: str, outcome: str, shown: bytes, standing: SharedClaims = _SHARED_CLAIMS) -> Vector:
+    def vector(name: str, outcome: str, shown: bytes, standing: CallerClaims = _SHARED_CLAIMS) -> Vector:
         return _make_vector(f"signed: {name}", outcome, _make_proof(standing, signature=shown))
 
     def altered(**fields: object) -> bytes:
@@ -150,7 +150,7 @@ def _generate_signature_vectors() -> list[Vector]:
 
 
 def _make_proof(
-    standing: SharedClaims = _SHARED_CLAIMS,
+    standing: CallerClaims = _SHARED_CLAIMS,
     *,
     lifetime: int = PROOF_LIFETIME_MS,
     key: bytes = _KEY,
@@ -158,7 +158,7 @@ def _make_proof(
 ) -> bytes:
     proof_id, digest = bytes(range(32, 48)), sha256(_BODY)
     return AuthenticationProofIssuer(key).issue_proof(
-        encode_shared_claims(standing), proof_id, digest, _NOW, _NOW + lifetime, signature
+        encode_caller_claims(standing), proof_id, digest, _NOW, _NOW + lifetime, signature
     )
 
 

@@ -4,10 +4,10 @@ import hashlib
 
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
-from keystead.primitives.labels import Label
-from keystead.primitives.sealing import COMMITMENT_BYTES, OVERHEAD_BYTES, derive, seal
+from keystead.primitives.labels import DomainSeparationLabel
+from keystead.primitives.sealing import COMMITMENT_BYTES, OVERHEAD_BYTES, derive_key_material, seal
 
-_LABEL = Label.KEY_HEAD
+_LABEL = DomainSeparationLabel.KEY_HEAD
 _SALAMANDER = "two keys: the tag fits another key than the commitment"
 
 
@@ -18,7 +18,7 @@ def generate() -> list[dict[str, str]]:
     sealed = seal(key, _LABEL, nonce, plaintext, aad)
     ciphertext, tag, commitment = len(plaintext) // 2, len(plaintext) + 3, len(sealed) - COMMITMENT_BYTES // 2
 
-    def vector(name: str, outcome: str, **changed: bytes | Label) -> dict[str, str]:
+    def vector(name: str, outcome: str, **changed: bytes | DomainSeparationLabel) -> dict[str, str]:
         fields = {"key": key, "label": _LABEL, "nonce": nonce, "aad": aad, "sealed": sealed} | changed
         content = {"plaintext": plaintext.hex()} if outcome == "ok" else {}
         return {"name": name, "outcome": outcome} | {field: value.hex() for field, value in fields.items()} | content
@@ -35,7 +35,7 @@ def generate() -> list[dict[str, str]]:
         vector("nonce of 15 bytes", "refused", nonce=short, sealed=seal(key, _LABEL, short, plaintext, aad)),
         vector("nonce of 17 bytes", "refused", nonce=long, sealed=seal(key, _LABEL, long, plaintext, aad)),
         vector("other key", "refused", key=other_key),
-        vector("other label", "refused", label=Label.KEY_TOKEN),
+        vector("other label", "refused", label=DomainSeparationLabel.KEY_TOKEN),
         vector("other associated data", "refused", aad=aad + b"."),
         vector("no associated data", "refused", aad=b""),
         vector("flipped bit in the nonce", "refused", nonce=_flip_bit(nonce, 0)),
@@ -63,5 +63,5 @@ def _flip_bit(value: bytes, position: int) -> bytes:
 def _encrypt(key: bytes, nonce: bytes, plaintext: bytes, aad: bytes) -> bytes:
     """Return a valid ciphertext and tag under the key derived from this one."""
     derived = bytearray(64)
-    derive(key, _LABEL, nonce, derived)
+    derive_key_material(key, _LABEL, nonce, derived)
     return AESGCM(bytes(derived[:32])).encrypt(bytes(12), plaintext, aad)

@@ -6,7 +6,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from keystead.core.keys.receipt import RECEIPT_BODY_CODEC, RECEIPT_CODEC, Receipt
+from keystead.core.keys.receipt import RECEIPT_BODY_CODEC, RECEIPT_CODEC, KeyShreddingReceipt
 from tools.sealed_vectors import Vector, compute_edits, flip_bit
 
 _FIXTURE = json.loads((Path(__file__).parent.parent / "receipt_fixture.json").read_text())
@@ -53,7 +53,9 @@ def _replace_fields(**changed: Any) -> bytes:  # noqa: ANN401, fields of Receipt
 
 
 def _replace_body_fields(**changed: Any) -> bytes:  # noqa: ANN401, fields of ShreddingReceiptBody by name
-    return RECEIPT_CODEC.encode(Receipt(RECEIPT_BODY_CODEC.encode(replace(_BODY, **changed)), _DECODED.signatures))
+    return RECEIPT_CODEC.encode(
+        KeyShreddingReceipt(RECEIPT_BODY_CODEC.encode(replace(_BODY, **changed)), _DECODED.signatures)
+    )
 
 
 def _make_vector(name: str, outcome: str, receipt: bytes) -> Vector:

@@ -3,7 +3,7 @@
 from keystead.core.tokens.envelope import Envelope, SealedContentType
 from keystead.core.tokens.key_token import build_key_token_associated_data
 from keystead.identifiers import AccountId, DomainKeyId, KeyId, Region
-from keystead.primitives.labels import Label
+from keystead.primitives.labels import DomainSeparationLabel
 from keystead.primitives.sealing import seal
 from tools.sealed_vectors import Vector, derive_bytes, make_damage_vectors, overwrite_bytes
 
@@ -46,9 +46,9 @@ def _make_vector(name: str = "ok", outcome: str = "ok", locked: bytes = b"") -> 
     account, region, key_id, version, usage = _KEY
     bound = build_key_token_associated_data(AccountId(account), Region(region), KeyId(key_id), version, usage)
     inner, outer = (derive_bytes(f"suspended key token {which} nonce", 16) for which in ("inner", "outer"))
-    content = locked or inner + seal(_LOCK_KEY, Label.SUSPENDED_MATERIAL, inner, _MATERIAL, bound)
+    content = locked or inner + seal(_LOCK_KEY, DomainSeparationLabel.SUSPENDED_MATERIAL, inner, _MATERIAL, bound)
     aad = Envelope(SealedContentType.SUSPENDED_KEY_TOKEN, _DOMAIN_KEY_ID, outer, b"").build_aad(bound)
-    sealed = seal(_DOMAIN_KEY, Label.SUSPENDED_KEY_TOKEN, outer, content, aad)
+    sealed = seal(_DOMAIN_KEY, DomainSeparationLabel.SUSPENDED_KEY_TOKEN, outer, content, aad)
     return {
         "name": name,
         "outcome": outcome,

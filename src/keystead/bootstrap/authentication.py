@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from keystead.bootstrap import identity_usage
 from keystead.bootstrap.identity_store_disk import IdentityStoreDisk, StoreFileCache
 from keystead.bootstrap.identity_trail import open_identity_trail, open_trail_for_archiver
-from keystead.bootstrap.issuer_keys import create_key_refresher, list_key_fetch_metric_samples
+from keystead.bootstrap.issuer_keys import create_key_refresher, list_metrics_for_issuer_keys
 from keystead.bootstrap.runtime import prefork, service_config
 from keystead.bootstrap.runtime.audit_export import serve_audit_trail
 from keystead.bootstrap.runtime.loop_thread import run_on_own_thread
@@ -27,7 +27,7 @@ from keystead.core.request_ids import RequestIdGenerator
 from keystead.host import cores, service_names, system
 from keystead.host.config import other_hosts, schema
 from keystead.identifiers import Region
-from keystead.persistence.domain_directory import DomainDirectory, poll_for_new_tokens, read_format_level
+from keystead.persistence.domain_directory import DomainDirectory, poll_for_new_domain_tokens, read_data_format_level
 from keystead.primitives.process_hardening import disable_memory_dumps, harden_process
 from keystead.primitives.randomness import SystemRandomness
 from keystead.services.authentication import joining
@@ -37,8 +37,8 @@ from keystead.services.authentication.changes import lock_for_change
 from keystead.services.authentication.credentials import CredentialStore, SnapshotCache
 from keystead.services.authentication.handover import IdentityStorePeerHandler
 from keystead.services.authentication.identity_requests import IdentityRequestHandler
-from keystead.services.authentication.server import ClientConnection, ModuleSessionProofKeySource
-from keystead.services.authentication.sharing import StoreSynchronizer, keep_store_keys_current
+from keystead.services.authentication.server import CachingMacKeyProvider, ClientConnection
+from keystead.services.authentication.sharing import IdentityStoreSynchronizer, keep_encryption_keys_current
 from keystead.services.authentication.storage_requests import StorageAuthorizer
 from keystead.transport import unix
 from keystead.transport.clients.identity_store_client import IdentityStoreClient
@@ -51,7 +51,7 @@ _GIL_SWITCH_INTERVAL_SECONDS: Final = 0.0001
 def serve(config_path: Path) -> int:
     """Run the authentication service until a signal stops it; raises OperatorError."""
     disable_memory_dumps()  # first, so that it also applies if loading the configuration fails
-    configuration = other_hosts.load_with_other_hosts(config_path, schema.AuthenticationConfiguration)
+    configuration = other_hosts.load_config_with_peer_addresses(config_path, schema.AuthenticationConfiguration)
     process_count = cores.compute_authentication_service_count(cores.resolve_core_count(configuration.cores))
     process_number = prefork.start_workers(
         process_count, "authentication", configuration.listen, configuration.monitoring
@@ -112,13 +112,13 @@ class _AuthenticationProcess:
         self._randomness = SystemRandomness()
         self._network = unix.UnixNetwork(group_may_connect=configuration.group_may_connect)
         self._sessions = self._create_module_sessions()
-        self._vouching = ModuleSessionProofKeySource(self._sessions)
+        self._vouching = CachingMacKeyProvider(self._sessions)
 
         directory = Path(configuration.directory)
         self._file_cache, self._snapshots = StoreFileCache(directory), SnapshotCache()
         disk = IdentityStoreDisk(self._file_cache)
         self._credentials = CredentialStore(disk, self._randomness, self._snapshots, self._file_cache.read_file_version)
-        self._sharing = StoreSynchronizer(
+        self._sharing = IdentityStoreSynchronizer(
             self._credentials,
             disk,
             log.create_throttled_logger("register_not_shared"),
@@ -140,7 +140,7 @@ class _AuthenticationProcess:
             self._identity_requests,
             log.create_throttled_logger("issuer_keys_not_fetched"),
         )
-        self._handover = self._create_identity_store_peer_handler()
+        self._handover = self._create_handler_for_peer_requests()
         self._last_use_store = identity_usage.build_last_use_store(
             configuration, self._authenticator.last_uses, self._credentials, log
         )
@@ -180,9 +180,9 @@ class _AuthenticationProcess:
                 task.cancel()
         await self._last_use_store.synchronize_file()
 
-    def _create_module_sessions(self) -> dict[Region, connected_modules.SessionOnlyModuleConnections]:
+    def _create_module_sessions(self) -> dict[Region, connected_modules.ModuleSessionWithoutRequests]:
         return {
-            Region(region.region): connected_modules.SessionOnlyModuleConnections(
+            Region(region.region): connected_modules.ModuleSessionWithoutRequests(
                 self._network,
                 (*region.modules, *region.remote_modules),
                 self._identity,
@@ -198,12 +198,12 @@ class _AuthenticationProcess:
         return StorageAuthorizer(
             self._credentials,
             self._authenticator.signature_verifier,
-            lambda: self._credentials.store_without_identities.bucket_keys,
+            lambda: self._credentials.contents_without_identities.bucket_keys,
             [region.region for region in self._configuration.regions],
             self._randomness,
             self._configuration.longest_presigned_url,
             self._authenticator.last_uses,
-            lambda: read_format_level(domain_disk),
+            lambda: read_data_format_level(domain_disk),
         )
 
     def _create_identity_request_handler(self) -> IdentityRequestHandler:
@@ -219,7 +219,7 @@ class _AuthenticationProcess:
             last_uses=self._authenticator.last_uses,
         )
 
-    def _create_identity_store_peer_handler(self) -> IdentityStorePeerHandler:
+    def _create_handler_for_peer_requests(self) -> IdentityStorePeerHandler:
         files = self._configuration.key_stores
         key_stores = [load_trusted_key(Path(file), "key_stores").ed25519 for file in files]
         return IdentityStorePeerHandler(
@@ -248,7 +248,7 @@ class _AuthenticationProcess:
         for session in self._sessions.values():
             yield session.run()
         for domain in self._domains.values():
-            yield poll_for_new_tokens(domain, log.create_throttled_logger("domain_directory_not_followed"))
+            yield poll_for_new_domain_tokens(domain, log.create_throttled_logger("domain_directory_not_followed"))
         yield run_on_own_thread(partial(self._last_use_store.run, self._configuration.register))
         yield service_config.watch_identity_store(
             partial(asyncio.to_thread, self._credentials.refresh), log.create_throttled_logger("register_not_followed")
@@ -267,7 +267,7 @@ class _AuthenticationProcess:
 
         These tasks rotate the identity store's encryption keys, and share the store with other hosts.
         """
-        yield keep_store_keys_current(
+        yield keep_encryption_keys_current(
             self._credentials,
             self._trail.operator,
             lambda: self._first_domain.state,
@@ -291,21 +291,21 @@ class _AuthenticationProcess:
             + self._identity_requests.verdict_counts
         )
         samples = (
-            metrics.AUDIT_TRAIL_BYTES.sample(trail_usage.size),
-            metrics.AUDIT_TRAIL_FREE_BYTES.sample(trail_usage.free),
-            metrics.IDENTITY_KEYS_ROTATABLE_METRIC.sample(self._credentials.has_rotatable_keys),
-            metrics.IDENTITY_STORE_ROLLBACKS.sample(self._sharing.rollback_count),
+            metrics.AUDIT_TRAIL_BYTES_METRIC.sample(trail_usage.size),
+            metrics.AUDIT_DISK_FREE_BYTES_METRIC.sample(trail_usage.free),
+            metrics.IDENTITY_STORE_UPGRADED_METRIC.sample(self._credentials.has_rotatable_keys),
+            metrics.IDENTITY_STORE_ROLLBACKS_METRIC.sample(self._sharing.rollback_count),
             metrics.IDENTITY_STORE_KEY_MISSING_METRIC.sample(self._sharing.lacks_key),
             *(
-                metrics.MODULES_CONNECTED.sample(session.live_count, region)
+                metrics.CONNECTED_MODULES_METRIC.sample(session.live_count, region)
                 for region, session in self._sessions.items()
             ),
-            *(metrics.AUTHENTICATION_VERDICTS.sample(count, verdict) for verdict, count in verdicts.items()),
+            *(metrics.AUTHENTICATION_RESULTS_METRIC.sample(count, verdict) for verdict, count in verdicts.items()),
             *(
                 metrics.KMIP_CERTIFICATE_EXPIRY_METRIC.sample(expires / 1000, arn)
-                for arn, expires in self._credentials.find_earliest_expiries().items()
+                for arn, expires in self._credentials.get_certificate_expiry_by_user().items()
             ),
-            *list_key_fetch_metric_samples(self._key_refresher, self._credentials),
+            *list_metrics_for_issuer_keys(self._key_refresher, self._credentials),
         )
         return MonitoringReport(problem, samples)
 
@@ -316,7 +316,7 @@ def _create_peer_clients(
     """Return clients for other hosts' authentication services, whose addresses are reread from ``config_path``."""
 
     def read_addresses() -> list[str]:
-        return other_hosts.load_with_other_hosts(config_path, schema.AuthenticationConfiguration).others
+        return other_hosts.load_config_with_peer_addresses(config_path, schema.AuthenticationConfiguration).others
 
     def create_client(address: str) -> IdentityStoreClient:
         return IdentityStoreClient(unix.UnixNetwork(), address, identity, lambda: domain.state, SystemRandomness())
@@ -331,5 +331,5 @@ def _create_domain_change_recorder(trail: IdentityAuditTrail) -> ChangeRecorder:
     """
     request_id = RequestIdGenerator(SystemRandomness()).generate()
     return ChangeRecorder(
-        trail, build_host_event(request_id, service_names.AUTHENTICATION, "follow-domain", trail.operator)
+        trail, build_host_event(request_id, service_names.AUTHENTICATION_SERVICE, "follow-domain", trail.operator)
     )

@@ -23,7 +23,7 @@ from keystead.core.metrics import SampleSource
 from keystead.core.ports import Clock, Network, Randomness
 from keystead.core.protocols.monitoring import MonitoringReport
 from keystead.errors import OperatorError, Refusal, RepositoryBusy, RepositoryUnavailable
-from keystead.host.config.other_hosts import load_with_other_hosts
+from keystead.host.config.other_hosts import load_config_with_peer_addresses
 from keystead.host.config.schema import CoordinatorConfiguration
 from keystead.host.system import HostClock, HostDisk
 from keystead.identifiers import DomainId
@@ -34,12 +34,12 @@ from keystead.persistence.engine import (
     is_postgresql_url,
     open_database,
     upgrade,
-    wait_for_server_list,
+    wait_for_database_address,
 )
 from keystead.persistence.journal_copy import JournalCopy, build_copy_path
 from keystead.persistence.lease import LeaseGuardedDatabase
 from keystead.persistence.measured import MeasuredDatabase
-from keystead.persistence.rewrapping import SqlRemainingKeysReader, SqlRewrapWriter
+from keystead.persistence.rewrapping import SqlKeysToRewrapReader, SqlRewrapWriter
 from keystead.persistence.rotations import SqlRotationRepository
 from keystead.primitives.process_hardening import harden_process
 from keystead.primitives.randomness import SystemRandomness
@@ -51,8 +51,8 @@ from keystead.services.coordinator import (
     server,
     standby,
 )
-from keystead.services.coordinator.domain_key_rotation.machine_operator import MachineOperator
-from keystead.services.coordinator.domain_key_rotation.orders import RotationHandler
+from keystead.services.coordinator.domain_key_rotation.machine_operator import AutomaticChangeSubmitter
+from keystead.services.coordinator.domain_key_rotation.orders import RotationCommandHandler
 from keystead.services.coordinator.domain_key_rotation.rewrapping import Rewrapper, RewrapRateLimiter
 from keystead.services.coordinator.domain_key_rotation.rotator import RotationPolicy, RotationRepositories, Rotator
 from keystead.services.coordinator.installation import installer, ledger, rebuilding
@@ -62,27 +62,27 @@ from keystead.services.coordinator.monitoring import (
     DomainMonitor,
     create_webhooks,
     describe_unreadable_keys,
-    read_backup_samples,
+    read_backup_metrics,
 )
 from keystead.transport import unix
 from keystead.transport.modules import connected_modules, module_client
-from keystead.transport.modules.frame_client import FrameClient
+from keystead.transport.modules.frame_client import ModuleBatchClient
 
 _LEADER_LEASE_NAME: Final = "coordinator"
 
 
-class RotationComponents(msgspec.Struct, frozen=True, kw_only=True):
+class DomainKeyRotationComponents(msgspec.Struct, frozen=True, kw_only=True):
     """The components that rotate domain keys."""
 
-    handler: RotationHandler
-    frame_client: FrameClient
+    handler: RotationCommandHandler
+    frame_client: ModuleBatchClient
     rotator: Rotator
 
     def start(self, tasks: asyncio.TaskGroup) -> list[asyncio.Task[None]]:
         """Start the components' background tasks in a task group, and return the tasks."""
         return [
             tasks.create_task(task)
-            for task in (self.frame_client.run(), self.rotator.run(), self.handler.collect_usage())
+            for task in (self.frame_client.run(), self.rotator.run(), self.handler.poll_domain_key_usage())
         ]
 
 
@@ -101,24 +101,26 @@ def build_rotation_components(
     clock: Clock,
     randomness: Randomness,
     report: EventLogger,
-) -> RotationComponents:
+) -> DomainKeyRotationComponents:
     """Construct the components that rotate domain keys.
 
     Also makes the coordinator check each domain change with the rotator, which rejects those that conflict with a
     rotation.
     """
     identity = load_operator_identity(configuration.operator_key)
-    frame_client = FrameClient(
-        network, configuration.modules, identity, ledger.DomainTokenChainView(coordinator.ledger), clock, randomness
+    frame_client = ModuleBatchClient(
+        network, configuration.modules, identity, ledger.InstalledDomainView(coordinator.ledger), clock, randomness
     )
     rotations = SqlRotationRepository(database)
-    reader = SqlRemainingKeysReader(database)
+    reader = SqlKeysToRewrapReader(database)
     rewrapper = Rewrapper(reader, SqlRewrapWriter(database), frame_client, clock, RewrapRateLimiter(clock))
     rotator = Rotator(
         coordinator,
-        RotationRepositories(rotations=rotations, remaining_keys=reader, fence=key_writer.SqlDomainKeyFence(database)),
+        RotationRepositories(
+            rotations=rotations, remaining_keys=reader, fence=key_writer.SqlDomainKeyWriteControl(database)
+        ),
         rewrapper,
-        MachineOperator(identity, coordinator, frame_client, clock, randomness),
+        AutomaticChangeSubmitter(identity, coordinator, frame_client, clock, randomness),
         clock,
         report,
         RotationPolicy(
@@ -127,14 +129,14 @@ def build_rotation_components(
         ),
     )
     coordinator.check_installable = rotator.check_installation
-    handler = RotationHandler(coordinator.ledger, rotator, rewrapper, rotations, frame_client)
-    return RotationComponents(handler=handler, frame_client=frame_client, rotator=rotator)
+    handler = RotationCommandHandler(coordinator.ledger, rotator, rewrapper, rotations, frame_client)
+    return DomainKeyRotationComponents(handler=handler, frame_client=frame_client, rotator=rotator)
 
 
 def serve(config: Path) -> int:
     """Run the coordinator until a signal stops it; it resumes unfinished installations at its next start."""
     harden_process(strict=False)
-    configuration = load_with_other_hosts(config, CoordinatorConfiguration)
+    configuration = load_config_with_peer_addresses(config, CoordinatorConfiguration)
     run_event_loop(_serve(config, configuration))
     return 0
 
@@ -157,8 +159,8 @@ async def _serve(config: Path, configuration: CoordinatorConfiguration) -> None:
     backup = build_continuous_backup(configuration, measured_database, name, is_member, log)
     backup_task = asyncio.create_task(backup.run())
     format_level_task = asyncio.create_task(
-        format_levels.keep_level_file_updated(
-            schema.SqlFormatLevelRepository(measured_database),
+        format_levels.keep_format_level_file_updated(
+            schema.SqlDataFormatLevelRepository(measured_database),
             HostDisk(Path(configuration.domain_directory), public=True),
         )
     )
@@ -166,7 +168,7 @@ async def _serve(config: Path, configuration: CoordinatorConfiguration) -> None:
     monitored = MonitoredComponents(sample_sources=[journal.collect_samples, backup.collect_samples])
 
     def get_leader_address() -> str | None:
-        return load_with_other_hosts(config, CoordinatorConfiguration).others.get(database.other_holder)
+        return load_config_with_peer_addresses(config, CoordinatorConfiguration).others.get(database.other_holder)
 
     group = configuration.group_may_connect
     try:
@@ -197,11 +199,12 @@ async def _build_monitoring_report(
     problem = ""
     if coordinator is not None:
         problem, backup_samples = await asyncio.gather(
-            describe_unreadable_keys(lease, coordinator.ledger), read_backup_samples(lease, coordinator.ledger)
+            describe_unreadable_keys(lease, coordinator.ledger), read_backup_metrics(lease, coordinator.ledger)
         )
         samples += backup_samples
     return MonitoringReport(
-        problem, (metrics.COORDINATOR_IS_LEADER.sample(coordinator is not None), *database.collect_samples(), *samples)
+        problem,
+        (metrics.COORDINATOR_IS_LEADER_METRIC.sample(coordinator is not None), *database.collect_samples(), *samples),
     )
 
 
@@ -232,8 +235,8 @@ async def _run_as_leader(
         configuration, coordinator, database, network, HostClock(), SystemRandomness(), log.info
     )
 
-    async def check_installation(entry: ledger.LedgerEntry) -> None:
-        await journal.check_domain_change(entry.successor.request.change)
+    async def check_installation(entry: ledger.DomainTokenInstallation) -> None:
+        await journal.reject_domain_change_after_data_loss(entry.successor.request.change)
         await rotation.rotator.check_installation(entry)
 
     coordinator.check_installable = check_installation
@@ -258,15 +261,15 @@ async def _resume_coordinator(
     """
     clock = HostClock()
     disk = HostDisk(Path(configuration.domain_directory), public=True)
-    documents = domain_directory.DomainDocuments(disk)
+    documents = domain_directory.DomainTokenFiles(disk)
     tokens = domain_tokens.SqlTokenRepository(database)
-    fence = key_writer.SqlDomainKeyFence(database)
+    fence = key_writer.SqlDomainKeyWriteControl(database)
     coordinator = Coordinator(_load_domain_token_chain(configuration, disk), tokens, fence, documents, clock, log.info)
     try:
         await rebuilding.rebuild_repository(
             _load_domain_token_chain(configuration, disk), documents, tokens, fence, clock, log.info
         )
-        await coordinator.resume()
+        await coordinator.resume_token_installation()
     except Refusal as refusal:
         raise OperatorError(
             f"the domain's version history in the database failed verification: {refusal}",
@@ -282,7 +285,7 @@ class _LeaderComponents:
         self,
         configuration: CoordinatorConfiguration,
         coordinator: Coordinator,
-        rotation: RotationComponents,
+        rotation: DomainKeyRotationComponents,
         database: Database,
         network: Network,
         log: ServiceLog,
@@ -295,31 +298,36 @@ class _LeaderComponents:
         self._log = log
         self._task_group = tasks
         self._background_tasks: list[asyncio.Task[None]] = []
-        self._installers = installer.InstallerPool(
-            lambda address: installer.Installer(coordinator, network, address, clock, randomness, warn), tasks
+        self._installers = installer.DomainTokenInstallerPool(
+            lambda address: installer.DomainTokenInstaller(coordinator, network, address, clock, randomness, warn),
+            tasks,
         )
-        self._installers.set_addresses(configuration.modules)
+        self._installers.set_module_addresses(configuration.modules)
         clients = connected_modules.ModuleClients(
             lambda address: module_client.ModuleClient(network, address, randomness), configuration.modules
         )
         self._clients = clients
         reader, writer = key_reader.SqlKeyReader(database), key_writer.SqlKeyWriter(database)
         discarder = key_maintenance.DamagedKeyRemover(coordinator.ledger, reader, writer, clients, clock, log.info)
-        self._levels = format_levels.FormatLevelManager(
-            schema.SqlFormatLevelRepository(database), clients, coordinator.ledger, warn
+        self._levels = format_levels.DataFormatUpgrader(
+            schema.SqlDataFormatLevelRepository(database), clients, coordinator.ledger, warn
         )
         self.handler = server.RequestHandler(coordinator, self._installers, rotation.handler, discarder, self._levels)
         self.monitoring = DomainMonitor(
             create_webhooks(configuration.notify, randomness, log.warning),
             configuration.notify_after * 1000,
-            self.handler.status,
+            self.handler.build_domain_status,
             clients,
             clock,
             log.warning,
         )
         self._sweeper = key_maintenance.KeySweeper(reader, writer, clients, log.info)
         self._forwarded_changes = forwarded_changes.ForwardedChangeWriter(
-            writer, clients, self._levels.get_max_module_level, lambda: coordinator.ledger.newest[0].members, warn
+            writer,
+            clients,
+            self._levels.get_newest_format_readable_by_module,
+            lambda: coordinator.ledger.newest[0].members,
+            warn,
         )
 
     def start(self, config: Path) -> None:
@@ -350,7 +358,7 @@ class _LeaderComponents:
         self._installers.stop()
 
     def _update_module_addresses(self, configuration: CoordinatorConfiguration) -> None:
-        self._installers.set_addresses(configuration.modules)
+        self._installers.set_module_addresses(configuration.modules)
         self._clients.set_addresses(configuration.modules)
         self._rotation.frame_client.set_addresses(configuration.modules)
 
@@ -367,7 +375,7 @@ async def _wait_for_end_of_leadership(
     A rollback is detected when domain versions that were stored earlier are missing from the database.
     """
     lease_lost = tasks.create_task(lease.renew_until_lost())
-    rolled_back = tasks.create_task(domain_rollback.wait_until_database_rolled_back(coordinator.ledger, lease))
+    rolled_back = tasks.create_task(domain_rollback.watch_for_database_rollback(coordinator.ledger, lease))
     await asyncio.wait((stopped, lease_lost, rolled_back), return_when=asyncio.FIRST_COMPLETED)
     if rolled_back.done():
         log.error("domain_versions_lost")  # the next start stores them again, from the domain's documents
@@ -388,7 +396,7 @@ async def _warn_about_durability(repository: str, log: ServiceLog) -> None:
 
 async def _migrate_repository(repository: str) -> None:
     """Create the repository, or migrate it to the schema of this version."""
-    await wait_for_server_list(repository)
+    await wait_for_database_address(repository)
     try:
         await upgrade(repository)
     except RepositoryUnavailable as error:

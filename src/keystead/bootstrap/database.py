@@ -20,18 +20,18 @@ from keystead.host.config import other_hosts
 from keystead.host.config.schema import DatabaseConfiguration
 from keystead.host.config.toml_io import load
 from keystead.host.system import HostClock, HostDisk
-from keystead.persistence.domain_directory import DomainDirectory, read_format_level
+from keystead.persistence.domain_directory import DomainDirectory, read_data_format_level
 from keystead.persistence.postgresql import PostgresqlDatabase
 from keystead.primitives.process_hardening import harden_process
 from keystead.services.database.agent import Agent
-from keystead.services.database.files import HOST_ANNOUNCEMENT_FILE, DatabaseDirectories
+from keystead.services.database.files import OWN_ADDRESS_AND_CERTIFICATES_FILE, DatabaseDirectories
 from keystead.services.database.grants import PrivilegeManager
 from keystead.services.database.health_monitor import DISK_STATUS_REQUEST
 from keystead.services.database.patroni import READER_USER, SUPERUSER
 from keystead.transport.exchange import RequestConnection
 from keystead.transport.unix import UnixNetwork
 
-_AGENT_QUERIES_MIN_FORMAT_LEVEL: Final = 4
+_MIN_FORMAT_LEVEL_FOR_PEER_QUERIES: Final = 4
 """From this format level on, agents may ask each other for more than their host details, such as disk usage."""
 
 
@@ -48,12 +48,12 @@ async def _serve(configuration: DatabaseConfiguration) -> None:
     paths = (configuration.directory, configuration.public_directory, configuration.sockets, configuration.programs)
     folders = DatabaseDirectories(*map(Path, paths))
     disk, group_may_connect = HostDisk(folders.own), configuration.group_may_connect
-    introduction = disk.read(HOST_ANNOUNCEMENT_FILE) or b""
+    introduction = disk.read(OWN_ADDRESS_AND_CERTIFICATES_FILE) or b""
     try:
         own = HOST_ANNOUNCEMENT_CODEC.decode(introduction)
     except FormatError:
         raise OperatorError(
-            f"{folders.own / HOST_ANNOUNCEMENT_FILE} is missing or damaged",
+            f"{folders.own / OWN_ADDRESS_AND_CERTIFICATES_FILE} is missing or damaged",
             "remove this host from the domain, then add it back with 'keystead join'",
         ) from None
     network = UnixNetwork(group_may_connect=group_may_connect)
@@ -76,13 +76,15 @@ async def _serve(configuration: DatabaseConfiguration) -> None:
         asyncio.TaskGroup() as tasks,
     ):
         loops = (
-            agent.run(domain.read_state, domain.list_other_agents, domain.supports_agent_queries),
+            agent.run(domain.read_state, domain.list_other_database_agents, domain.can_query_other_hosts),
             agent.maintain_users(PrivilegeManager(repository)),
             agent.terminate_untrusted_sessions(server),
             agent.run_stalled_primary_failover(server),
             agent.remove_expired_data_directories(clock, reader),
             agent.monitor.watch_servers(agent.list_hosts),
-            agent.monitor.watch_disks(lambda: domain.list_other_agents() if domain.supports_agent_queries() else {}),
+            agent.monitor.watch_disks(
+                lambda: domain.list_other_database_agents() if domain.can_query_other_hosts() else {}
+            ),
         )
         running = [tasks.create_task(loop) for loop in loops]
         await wait_for_stop_signal()
@@ -113,20 +115,20 @@ class _DomainFiles:
             self._log.log_throttled("error", "domain_directory_not_followed", reason=str(error))
         return self._directory.state
 
-    def supports_agent_queries(self) -> bool:
+    def can_query_other_hosts(self) -> bool:
         """Return whether every host's database agent is new enough to answer queries, such as for its disk usage.
 
         This is known from the format level, which is raised only after all hosts have been upgraded.
         """
         try:
             return (
-                read_format_level(HostDisk(Path(self._configuration.domain_directory)))
-                >= _AGENT_QUERIES_MIN_FORMAT_LEVEL
+                read_data_format_level(HostDisk(Path(self._configuration.domain_directory)))
+                >= _MIN_FORMAT_LEVEL_FOR_PEER_QUERIES
             )
         except (OperatorError, OSError):
             return False
 
-    def list_other_agents(self) -> dict[str, str]:
+    def list_other_database_agents(self) -> dict[str, str]:
         """Return the addresses of the other hosts' database agents, by host name.
 
         Each address is a local socket that the link service forwards to that host.
@@ -138,4 +140,4 @@ class _DomainFiles:
         except OperatorError as error:
             self._log.log_throttled("error", "configuration_not_followed", reason=error.problem)
             return {}
-        return {} if others is None else others.map_addresses_by_host(service_names.DATABASE)
+        return {} if others is None else others.map_addresses_by_host(service_names.DATABASE_AGENT_SERVICE)

@@ -38,7 +38,9 @@ def clone_data_directory(data: Path, programs: Path, connection: str) -> int:
     # Check the free space first. Otherwise each attempt would briefly fill the disk, and this host's services could not
     # write their audit trails.
     copies = former_data.list_old_data_directories(folder)
-    needed = MIN_FREE_BYTES_AFTER_CLONE + (former_data.measure_size(copies[-1].path / "base") if copies else 0)
+    needed = MIN_FREE_BYTES_AFTER_CLONE + (
+        former_data.measure_directory_size(copies[-1].path / "base") if copies else 0
+    )
     if (free := shutil.disk_usage(data.parent).free) < needed:
         log.log_throttled("error", "no_space_to_copy_database", free_bytes=free, needed_bytes=needed)
         return 1

@@ -91,6 +91,6 @@ def _load_or_create_hsm_key_name(disk: Disk) -> bytes:
     """Return the name of the module's keys in the HSM, generating it on the first start."""
     name = disk.read(_HSM_KEY_NAME_FILE)
     if name is None:
-        name = SystemRandomness().token(_HSM_KEY_NAME_BYTES)
+        name = SystemRandomness().generate_bytes(_HSM_KEY_NAME_BYTES)
         disk.write(_HSM_KEY_NAME_FILE, name)
     return name

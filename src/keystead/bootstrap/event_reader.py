@@ -17,7 +17,7 @@ from keystead.errors import OperatorError
 from keystead.host.config.schema import EventsConfiguration
 from keystead.host.config.toml_io import load
 from keystead.host.system import HostClock, HostDisk
-from keystead.persistence.domain_directory import DomainDirectory, poll_for_new_tokens
+from keystead.persistence.domain_directory import DomainDirectory, poll_for_new_domain_tokens
 from keystead.persistence.event_index import EventIndex
 from keystead.primitives.process_hardening import harden_process
 from keystead.services.event_reader.server import EventReader
@@ -73,7 +73,7 @@ async def _serve(configuration: EventsConfiguration, domain: DomainDirectory) ->
         background_tasks = [
             tasks.create_task(reader.run()),
             tasks.create_task(
-                poll_for_new_tokens(domain, log.create_throttled_logger("domain_directory_not_followed"))
+                poll_for_new_domain_tokens(domain, log.create_throttled_logger("domain_directory_not_followed"))
             ),
         ]
         listener = await UnixNetwork(group_may_connect=group).listen(

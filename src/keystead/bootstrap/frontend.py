@@ -15,10 +15,10 @@ from keystead.bootstrap.runtime import prefork, service_config
 from keystead.bootstrap.runtime.monitoring import serve_monitoring
 from keystead.bootstrap.runtime.process import ServiceLog, run_event_loop, serve_until_stopped
 from keystead.bootstrap.runtime.served_region import (
-    SINGLE_WORKER_COORDINATION,
+    SINGLE_WORKER_SETTINGS,
     ServedRegion,
-    WorkerCoordination,
-    build_served_region,
+    WorkerProcessSettings,
+    build_components_for_region,
     require_readable_repository,
 )
 from keystead.bootstrap.runtime.tracing import build_traced_application
@@ -37,16 +37,16 @@ from keystead.host.listener import load_certificate, open_listener, require_tls_
 from keystead.identifiers import Region
 from keystead.key_requests.admission import AdmissionController
 from keystead.persistence import domain_directory
-from keystead.persistence.domain_progress import SqlDomainProgressReader
+from keystead.persistence.domain_progress import SqlDomainStatusReader
 from keystead.persistence.engine import fetch_server_time, is_postgresql_url
 from keystead.primitives.process_hardening import disable_memory_dumps, harden_process
 from keystead.primitives.randomness import SystemRandomness
 from keystead.services.frontend.application import KmsApplication
-from keystead.services.frontend.bound_keys import KeyStoreKeyStateReporter
+from keystead.services.frontend.bound_keys import KeyStateReporter
 from keystead.services.frontend.clock_comparison import ClockMonitor
 from keystead.services.frontend.health import HealthCheck
 from keystead.services.frontend.ports import PostAuthorizationStage
-from keystead.services.frontend.replicator import RegionResources, Replicator
+from keystead.services.frontend.replicator import RegionDatabaseAndModules, Replicator
 from keystead.services.frontend.request_meter import RequestMetrics
 from keystead.services.frontend.stages.count_events import CountEventsStage
 from keystead.services.frontend.stages.describe_domain import DescribeDomainStage
@@ -79,7 +79,7 @@ def serve(config: Path) -> int:
     Raises OperatorError.
     """
     disable_memory_dumps()  # before reading anything: the workers harden themselves only after the fork
-    configuration = other_hosts.load_with_other_hosts(config, schema.CryptographyConfiguration)
+    configuration = other_hosts.load_config_with_peer_addresses(config, schema.CryptographyConfiguration)
     count = cores.compute_front_end_count(cores.resolve_core_count(configuration.cores))
     shared = None
     if count > 1:
@@ -128,15 +128,15 @@ class _FrontEnd:
         )
         self._regions = self._open_regions(identity, network, shared)
         self._balance = (
-            None if shared is None else LoadBalancer(shared.loads, number, clock, system.read_cpu_demand_seconds)
+            None if shared is None else LoadBalancer(shared.loads, number, clock, system.read_cpu_run_and_wait_seconds)
         )
         self._use_modules = service_config.create_module_address_updater(
             {region.region: region.pool for region in self._regions}
         )
         self._clocks = ClockMonitor(network, clock, _create_database_time_reader(self._regions, configuration))
         self._clocks.set_hosts(configuration.clocks, configuration.link)
-        self._events = _AuditEventQueryStages(self._regions, network, clock, self._log)
-        self._events.update_addresses(configuration)
+        self._events = _AuditQueryHandlers(self._regions, network, clock, self._log)
+        self._events.update_event_reader_addresses(configuration)
         self._health = self._build_health_check()
         self._replicator = self._build_replicator()
         self._meter = RequestMetrics()
@@ -167,9 +167,11 @@ class _FrontEnd:
             asyncio.run(require_readable_repository(region.repository))
         # A lone front end process picks its preferred module at random, so that many single-process pods spread their
         # load over the modules.
-        sharing = SINGLE_WORKER_COORDINATION if shared is None else WorkerCoordination(self._number - 1, shared.stamps)
+        sharing = SINGLE_WORKER_SETTINGS if shared is None else WorkerProcessSettings(self._number - 1, shared.stamps)
         return [
-            build_served_region(region, domains, identity, network, self._clock, self._randomness, max_keys, sharing)
+            build_components_for_region(
+                region, domains, identity, network, self._clock, self._randomness, max_keys, sharing
+            )
             for region in regions
         ]
 
@@ -185,7 +187,7 @@ class _FrontEnd:
 
     def _build_replicator(self) -> Replicator:
         access = {
-            region.region: RegionResources(region.reader, region.writer, region.pool, region.cache.invalidate)
+            region.region: RegionDatabaseAndModules(region.reader, region.writer, region.pool, region.cache.invalidate)
             for region in self._regions
         }
         return Replicator(access, self._log.create_throttled_logger("replication_failed"))
@@ -194,7 +196,7 @@ class _FrontEnd:
         """Assemble the request pipeline, with tracing if it is enabled, and the HTTP server around it."""
         executions = {
             region.region: region.build_request_executor(
-                admission, self._randomness, self._replicator.schedule_and_wait
+                admission, self._randomness, self._replicator.queue_changed_keys_and_wait
             )
             for region in self._regions
         }
@@ -204,7 +206,7 @@ class _FrontEnd:
             return KmsApplication(
                 wrap(self._authentication),
                 admission,
-                {region: execution.wrap_dependencies(wrap) for region, execution in executions.items()},
+                {region: execution.copy_with_decorated_dependencies(wrap) for region, execution in executions.items()},
                 self._health,
                 request_ids,
                 self._log.log_internal_error,
@@ -224,7 +226,7 @@ class _FrontEnd:
         usable = other_hosts.exclude_hosts(configuration, self._clocks.find_outliers())
         self._use_modules(usable)
         self._authentication.set_addresses(*_choose_authentication_services(usable, self._number))
-        self._events.update_addresses(configuration)
+        self._events.update_event_reader_addresses(configuration)
 
     async def _build_monitoring_report(self) -> MonitoringReport:
         health = await self._health.get_health()
@@ -254,9 +256,9 @@ class _FrontEnd:
         for region in self._regions:
             if region.key_stores is not None:
                 report = log.create_throttled_logger("key_states_not_reported")
-                yield KeyStoreKeyStateReporter(region.reader, region.pool, region.key_stores, report).run()
+                yield KeyStateReporter(region.reader, region.pool, region.key_stores, report).run()
         for region in self._regions:
-            yield domain_directory.poll_for_new_tokens(
+            yield domain_directory.poll_for_new_domain_tokens(
                 region.domain, log.create_throttled_logger("domain_directory_not_followed")
             )
         yield service_config.watch_module_addresses(
@@ -307,7 +309,7 @@ def _create_database_time_reader(
     return None
 
 
-class _AuditEventQueryStages:
+class _AuditQueryHandlers:
     """The request pipeline stages for LookupEvents and CountEvents, with clients of the configured event readers."""
 
     def __init__(self, regions: Sequence[ServedRegion], network: Network, clock: Clock, log: ServiceLog) -> None:
@@ -321,7 +323,7 @@ class _AuditEventQueryStages:
                 (region, COUNT_EVENTS_OPERATION): CountEventsStage(self._readers[region], domain, clock, report),
             }
 
-    def update_addresses(self, configuration: schema.CryptographyConfiguration) -> None:
+    def update_event_reader_addresses(self, configuration: schema.CryptographyConfiguration) -> None:
         """After a configuration reload, update the addresses of the services that answer audit event queries."""
         for region in configuration.regions:
             readers = self._readers.get(Region(region.region))
@@ -330,7 +332,7 @@ class _AuditEventQueryStages:
 
 
 def _build_post_authorization_stages(
-    regions: Sequence[ServedRegion], events: _AuditEventQueryStages, clocks: ClockMonitor, clock: Clock
+    regions: Sequence[ServedRegion], events: _AuditQueryHandlers, clocks: ClockMonitor, clock: Clock
 ) -> dict[tuple[Region, str], PostAuthorizationStage]:
     """Return the pipeline stages that execute operations in the front end, by region and operation name.
 
@@ -338,7 +340,7 @@ def _build_post_authorization_stages(
     """
     stages: dict[tuple[Region, str], PostAuthorizationStage] = {}
     for served_region in regions:
-        progress = SqlDomainProgressReader(served_region.database)
+        progress = SqlDomainStatusReader(served_region.database)
         stages[served_region.region, DESCRIBE_DOMAIN_OPERATION] = DescribeDomainStage(
             served_region.domain,
             progress,

@@ -16,7 +16,7 @@ from keystead.core.request_ids import RequestIdGenerator
 from keystead.host import system
 from keystead.host.config import other_hosts, schema
 from keystead.host.listener import load_certificate, open_listener, require_tls_unless_loopback
-from keystead.persistence.domain_directory import poll_for_new_tokens
+from keystead.persistence.domain_directory import poll_for_new_domain_tokens
 from keystead.primitives.process_hardening import harden_process
 from keystead.primitives.randomness import SystemRandomness
 from keystead.services.identity.application import HTTP_REJECTIONS, IdentityApplication
@@ -33,7 +33,7 @@ _METRICS_OPERATION_LABEL: Final = "identity"
 def serve(config_path: Path) -> int:
     """Run an identity service until a signal stops it, then finish the requests in flight; raises OperatorError."""
     harden_process(strict=False)
-    configuration = other_hosts.load_with_other_hosts(config_path, schema.IdentityConfiguration)
+    configuration = other_hosts.load_config_with_peer_addresses(config_path, schema.IdentityConfiguration)
     certificate = load_certificate(configuration.tls_cert, configuration.tls_key)
     require_tls_unless_loopback(configuration.host, tls=certificate is not None)
     identity = service_config.load_operator_identity(configuration.operator_key)
@@ -75,7 +75,7 @@ def serve(config_path: Path) -> int:
             )
 
         background_tasks = [
-            poll_for_new_tokens(domain, log.create_throttled_logger("domain_directory_not_followed")),
+            poll_for_new_domain_tokens(domain, log.create_throttled_logger("domain_directory_not_followed")),
             service_config.watch_module_addresses(
                 config_path,
                 schema.IdentityConfiguration,

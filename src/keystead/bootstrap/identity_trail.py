@@ -9,9 +9,9 @@ from keystead.core.identities.store import SEALING_KEYS_MIN_FORMAT_LEVEL
 from keystead.host.config.schema import IAM_AUDIT_TRAIL_DIRECTORY_PREFIX
 from keystead.host.system import HostClock, HostDisk, HostLog
 from keystead.identifiers import OperatorId
-from keystead.persistence.domain_directory import read_format_level
+from keystead.persistence.domain_directory import read_data_format_level
 from keystead.primitives.openssh import OperatorKey
-from keystead.services.authentication.audit_trail import ArchivableIdentityTrail, IdentityAuditTrail
+from keystead.services.authentication.audit_trail import AuditTrailViewForArchiver, IdentityAuditTrail
 
 
 def format_trail_directory_name(operator: OperatorId) -> str:
@@ -29,7 +29,7 @@ def open_identity_trail(directory: Path, key: OperatorKey, domain_directory: Pat
     Each signing key has its own audit trail below ``directory``. A file in ``domain_directory`` determines which data
     formats may be written.
     """
-    trail_directory = directory / format_trail_directory_name(derive_operator_id(key.public))
+    trail_directory = directory / format_trail_directory_name(derive_operator_id(key.public_key))
     log = HostLog(trail_directory)
     try:
         yield IdentityAuditTrail(
@@ -37,24 +37,24 @@ def open_identity_trail(directory: Path, key: OperatorKey, domain_directory: Pat
             log,
             key,
             HostClock(),
-            lambda: read_format_level(HostDisk(domain_directory, public=True)),
+            lambda: read_data_format_level(HostDisk(domain_directory, public=True)),
         )
     finally:
         log.close_without_truncating()
 
 
-def open_trail_for_archiver(directory: Path, key: OperatorKey, domain_directory: Path) -> ArchivableIdentityTrail:
+def open_trail_for_archiver(directory: Path, key: OperatorKey, domain_directory: Path) -> AuditTrailViewForArchiver:
     """Open the authentication service's audit trail so that the archiver can read and remove its files.
 
     A file in ``domain_directory`` determines which data formats may be written.
     """
     trail_directory, domain_disk = (
-        directory / format_trail_directory_name(derive_operator_id(key.public)),
+        directory / format_trail_directory_name(derive_operator_id(key.public_key)),
         HostDisk(domain_directory, public=True),
     )
-    return ArchivableIdentityTrail(
+    return AuditTrailViewForArchiver(
         lambda: HostDisk(trail_directory),
         HostLog(trail_directory),
         key,
-        lambda: read_format_level(domain_disk) >= SEALING_KEYS_MIN_FORMAT_LEVEL,
+        lambda: read_data_format_level(domain_disk) >= SEALING_KEYS_MIN_FORMAT_LEVEL,
     )

@@ -7,31 +7,31 @@ from keystead.core.identities.last_used import LastUseTracker
 from keystead.core.identities.request_quotas import RequestLimiter
 from keystead.core.ports import Clock
 from keystead.errors import NotWrittenDown
-from keystead.host.config.request_quotas import compute_identity_rates
+from keystead.host.config.request_quotas import compute_sts_and_iam_rate_limits
 from keystead.host.config.schema import AuthenticationConfiguration
 from keystead.host.system import HostDisk
-from keystead.persistence.domain_directory import read_format_level
+from keystead.persistence.domain_directory import read_data_format_level
 from keystead.services.authentication.credentials import CredentialStore
-from keystead.services.authentication.last_use_store import DIRECTORY_NAME, LastUseStore
+from keystead.services.authentication.last_use_store import DIRECTORY_NAME, LastUsedTimeSynchronizer
 
 
 def build_last_use_store(
     configuration: AuthenticationConfiguration, tracker: LastUseTracker, credentials: CredentialStore, log: ServiceLog
-) -> LastUseStore:
+) -> LastUsedTimeSynchronizer:
     """Return the store that saves the last-used times of access keys and roles."""
     domain_disk = HostDisk(Path(configuration.regions[0].domain_directory), public=True)
-    return LastUseStore(
+    return LastUsedTimeSynchronizer(
         tracker,
-        lambda: credentials.store_without_secrets.identities,
+        lambda: credentials.contents_without_secrets.identities,
         lambda: HostDisk(Path(configuration.directory) / DIRECTORY_NAME),
-        lambda: read_format_level(domain_disk),
+        lambda: read_data_format_level(domain_disk),
         log.create_throttled_logger("register_not_shared"),
     )
 
 
 def build_request_limiter(configuration: AuthenticationConfiguration, clock: Clock) -> RequestLimiter:
     """Return the rate limiter for STS and IAM requests; raises UsageError for an invalid quota."""
-    return RequestLimiter(compute_identity_rates(configuration.request_quotas), clock.monotonic)
+    return RequestLimiter(compute_sts_and_iam_rate_limits(configuration.request_quotas), clock.monotonic)
 
 
 def log_failed_request(log: ServiceLog, request_id: str, error_type: str) -> None:

@@ -42,16 +42,16 @@ def create_key_refresher(
     def store_keys(url: str, keys: tuple[IssuerKey, ...]) -> None:
         event = build_host_event(
             RequestIdGenerator(SystemRandomness()).generate(),
-            service_names.AUTHENTICATION,
+            service_names.AUTHENTICATION_SERVICE,
             "fetch-keys",
             trail.operator,
         )
         with lock_store(ChangeRecorder(trail, event)) as locked:
             stored = locked.current
-            locked.store(replace(stored, issuers=apply_fetched_keys(stored.issuers, url, keys)))
+            locked.save_new_version(replace(stored, issuers=apply_fetched_keys(stored.issuers, url, keys)))
 
     refresher = IssuerKeyRefresher(
-        lambda: credentials.store_without_identities.issuers,
+        lambda: credentials.contents_without_identities.issuers,
         lambda url: fetch_key_set(network, address, url),
         lambda url, keys: asyncio.to_thread(store_keys, url, keys),
         report,
@@ -60,14 +60,14 @@ def create_key_refresher(
     return refresher
 
 
-def list_key_fetch_metric_samples(
+def list_metrics_for_issuer_keys(
     refresher: IssuerKeyRefresher | None, credentials: CredentialStore
 ) -> Iterator[Sample]:
     """Yield metric samples on whether the public keys of each identity provider could be fetched."""
     if refresher is not None:
-        yield from refresher.list_samples()
+        yield from refresher.list_download_problems()
         return
-    yield fetch_report.NO_FETCHER_SAMPLE
-    for issuer in credentials.store_without_identities.issuers:
+    yield fetch_report.DOWNLOADS_DISABLED_METRIC_SAMPLE
+    for issuer in credentials.contents_without_identities.issuers:
         if issuer.is_fetched and not issuer.keys:  # otherwise another host may be fetching them
-            yield fetch_report.build_sample(fetch_report.ISSUER_WITHOUT_FETCHER_SAMPLE_NAME, issuer.url)
+            yield fetch_report.build_issuer_status_metric(fetch_report.CANNOT_DOWNLOAD_METRIC_NAME, issuer.url)

@@ -14,7 +14,7 @@ from keystead.bootstrap.runtime.service_config import load_operator_identity, pa
 from keystead.bootstrap.runtime.trust_anchors import load_pinned_domain
 from keystead.core import metrics, ports, text
 from keystead.core.key_stores.store import CLOUDHSM_STORE_TYPE, EXTERNAL_STORE_TYPE
-from keystead.core.operations.quotas import KEY_STORE_QUOTA
+from keystead.core.operations.quotas import KEY_STORE_REQUESTS_QUOTA
 from keystead.core.protocols.monitoring import MonitoringReport
 from keystead.errors import OperatorError, PeerUnavailable, Refusal, RepositoryError
 from keystead.host import system
@@ -36,7 +36,7 @@ from keystead.services.key_stores.proxy import XksBackend
 from keystead.services.key_stores.reconciliation import Reconciler
 from keystead.services.key_stores.registry import KeyStoreRegistry
 from keystead.services.key_stores.server import RequestHandler
-from keystead.transport.clients.registry_keys_client import KeyStoreRegistryKeysClient
+from keystead.transport.clients.registry_keys_client import RegistryEncryptionKeyFetcher
 from keystead.transport.exchange import RequestConnection
 from keystead.transport.unix import UnixNetwork
 
@@ -82,7 +82,7 @@ async def _serve_while_holding_lease(
     disk = system.HostDisk(Path(configuration.directory))
     disk.lock()
     randomness = SystemRandomness()
-    fetch_keys = _create_registry_key_fetcher(configuration, domain)
+    fetch_keys = _create_encryption_key_fetcher(configuration, domain)
     if not configuration.register:
         await _serve_key_stores(
             configuration, domain, sharing.open_registry(disk, randomness), fetch_keys, stopped, sample_sources
@@ -107,12 +107,12 @@ async def _serve_while_holding_lease(
         await lease.close()
 
 
-def _create_registry_key_fetcher(
+def _create_encryption_key_fetcher(
     configuration: schema.KeyStoresConfiguration, domain: domain_directory.DomainDirectory
 ) -> sharing.KeyFetcher:
     """Return a function that fetches the key store registry's encryption keys from the authentication service."""
     key = load_operator_identity(configuration.signing_key).key
-    client = KeyStoreRegistryKeysClient(
+    client = RegistryEncryptionKeyFetcher(
         UnixNetwork(), configuration.authentication, key, lambda: domain.state, SystemRandomness()
     )
 
@@ -164,24 +164,26 @@ async def _serve_key_stores(
         log.log_throttled("error", "end_of_key_unfinished", key=key, reason=reason)
 
     reconciliation = Reconciler(registry, backings, clock, log_unfinished_destruction)
-    rate = request_quotas.compute_shared_rate(configuration.request_quotas, KEY_STORE_QUOTA)
+    rate = request_quotas.compute_shared_rate(configuration.request_quotas, KEY_STORE_REQUESTS_QUOTA)
     handler = RequestHandler(registry, administration, reconciliation, backings, lambda: domain.state, clock, key, rate)
     sample_sources.append(handler.collect_samples)
 
     network = UnixNetwork(group_may_connect=configuration.group_may_connect)
     async with asyncio.TaskGroup() as tasks:
         domain_task = tasks.create_task(
-            domain_directory.poll_for_new_tokens(domain, log.create_throttled_logger("domain_directory_not_followed"))
+            domain_directory.poll_for_new_domain_tokens(
+                domain, log.create_throttled_logger("domain_directory_not_followed")
+            )
         )
         reconciliation_task = tasks.create_task(reconciliation.run())
         with suppress(PeerUnavailable, Refusal, RepositoryError, OSError):  # reported below if they persist
-            await sharing.use_newest_key(registry, fetch_keys)
+            await sharing.reencrypt_registry_under_newest_key(registry, fetch_keys)
         keys_task = tasks.create_task(
             sharing.poll_for_new_keys(
                 registry, fetch_keys, log.create_throttled_logger("key_store_keys_not_followed", "warning")
             )
         )
-        administration.fail_interrupted_connections()
+        administration.mark_connecting_stores_as_failed()
         listener = await network.listen(
             configuration.listen, lambda: RequestConnection(handler.handle_request, log_failure)
         )

@@ -8,17 +8,17 @@ from pathlib import Path
 from keystead.bootstrap.runtime import service_config
 from keystead.bootstrap.runtime.monitoring import serve_monitoring
 from keystead.bootstrap.runtime.process import ServiceLog, run_event_loop, serve_until_stopped
-from keystead.bootstrap.runtime.served_region import build_served_region, require_readable_repository
+from keystead.bootstrap.runtime.served_region import build_components_for_region, require_readable_repository
 from keystead.core import metrics
 from keystead.core.ports import Network
-from keystead.core.protocols.authentication import KmipBatch
+from keystead.core.protocols.authentication import KmipRequestBatch
 from keystead.core.protocols.monitoring import MonitoringReport
 from keystead.errors import PeerUnavailable
 from keystead.host import system
 from keystead.host.config import other_hosts, request_quotas, schema
 from keystead.host.listener import ReloadableCertificate, load_tls_context, open_listener
 from keystead.key_requests.admission import AdmissionController
-from keystead.persistence.domain_directory import poll_for_new_tokens
+from keystead.persistence.domain_directory import poll_for_new_domain_tokens
 from keystead.primitives.process_hardening import harden_process
 from keystead.primitives.randomness import SystemRandomness
 from keystead.services.kmip.application import KmipApplication
@@ -35,19 +35,19 @@ from keystead.transport.unix import UnixNetwork
 def serve(config: Path) -> int:
     """Run a KMIP service until a signal stops it, then finish the requests in flight; raises OperatorError."""
     harden_process(strict=False)
-    configuration = other_hosts.load_with_other_hosts(config, schema.KmipConfiguration)
+    configuration = other_hosts.load_config_with_peer_addresses(config, schema.KmipConfiguration)
     certificate = ReloadableCertificate(configuration.tls_cert, configuration.tls_key)
     identity = service_config.load_operator_identity(configuration.operator_key)
     clock, randomness, network = system.HostClock(), SystemRandomness(), UnixNetwork()
     log = ServiceLog("kmip", clock)
     domains = service_config.load_pinned_domains(configuration.regions)
     asyncio.run(require_readable_repository(configuration.regions[0].repository))
-    region = build_served_region(
+    region = build_components_for_region(
         configuration.regions[0], domains, identity, network, clock, randomness, configuration.most_keys
     )
     addresses = [configuration.authentication, *configuration.remote_authentication]
     authentication = AuthenticationClient(
-        network, addresses[0], identity.operator, identity.key, addresses[1:], KmipBatch
+        network, addresses[0], identity.operator, identity.key, addresses[1:], KmipRequestBatch
     )
     rates = request_quotas.compute_rates(configuration.request_quotas, 1)
     executor = region.build_request_executor(AdmissionController(clock, rates), randomness)
@@ -89,7 +89,7 @@ def serve(config: Path) -> int:
             trust.run(
                 server.close_revoked_connections, log.create_throttled_logger("kmip_clients_not_followed", "warning")
             ),
-            poll_for_new_tokens(region.domain, log.create_throttled_logger("domain_directory_not_followed")),
+            poll_for_new_domain_tokens(region.domain, log.create_throttled_logger("domain_directory_not_followed")),
             service_config.watch_module_addresses(
                 config,
                 schema.KmipConfiguration,

@@ -25,16 +25,16 @@ from keystead.host.config.schema import LinkConfiguration
 from keystead.host.config.toml_io import dump, load
 from keystead.host.listener import bind_listener
 from keystead.host.system import HostClock, HostDisk
-from keystead.persistence.domain_directory import DomainDirectory, DomainDocuments
+from keystead.persistence.domain_directory import DomainDirectory, DomainTokenFiles
 from keystead.primitives.openssh import OperatorKey
 from keystead.primitives.process_hardening import harden_process
 from keystead.primitives.randomness import SystemRandomness
-from keystead.services.link.documents import DocumentSynchronizer
+from keystead.services.link.documents import DomainVersionSynchronizer
 from keystead.services.link.hosts import KnownHosts
 from keystead.services.link.peers import PeerAddress, PeerRegistry
 from keystead.services.link.readiness import ReadinessTracker
 from keystead.services.link.server import LinkServer
-from keystead.services.link.trust import LinkAuthenticator
+from keystead.services.link.trust import PeerHostAuthenticator
 from keystead.transport.unix import BoundSocket, UnixNetwork, parse_socket_path
 
 _ROOT_SECRET_SOCKET_NAME: Final = "keeper"  # noqa: S105 - not a secret
@@ -44,7 +44,7 @@ _ROOT_SECRET_SOCKET_NAME: Final = "keeper"  # noqa: S105 - not a secret
 def serve(config: Path) -> int:
     """Run the link service until a signal stops it; raises OperatorError."""
     harden_process(strict=False)
-    configuration = other_hosts.load_with_other_hosts(config, LinkConfiguration)
+    configuration = other_hosts.load_config_with_peer_addresses(config, LinkConfiguration)
     _reject_exposed_root_secret_sockets(configuration)
     key = load_operator_identity(configuration.operator_key).key
     domain = load_pinned_domain(configuration.domain_directory, configuration.domain)
@@ -55,10 +55,10 @@ def serve(config: Path) -> int:
 async def _serve(config: Path, configuration: LinkConfiguration, key: OperatorKey, domain: DomainDirectory) -> None:
     clock, randomness = HostClock(), SystemRandomness()
     log = ServiceLog("link", clock)
-    trust = LinkAuthenticator(key, domain.state)
+    trust = PeerHostAuthenticator(key, domain.state)
     disk = HostDisk(Path(configuration.domain_directory), public=True, writer="link")
     hosts = PeerHostList(config, Path(configuration.domain_directory), disk, trust)
-    documents = DocumentSynchronizer(domain, DomainDocuments(disk), trust.set_domain_state, log, hosts.known)
+    documents = DomainVersionSynchronizer(domain, DomainTokenFiles(disk), trust.set_domain_state, log, hosts.known)
     peers = PeerRegistry(trust, documents, partial(_bind_proxy_socket, configuration), randomness, log)
     listener = bind_listener(configuration.host, configuration.port, "choose another host or port in the configuration")
     readiness = ReadinessTracker(clock)
@@ -112,7 +112,7 @@ async def _serve(config: Path, configuration: LinkConfiguration, key: OperatorKe
 class PeerHostList:
     """Maintains the file that lists the domain's other hosts for all services on this host."""
 
-    def __init__(self, config: Path, directory: Path, disk: HostDisk, trust: LinkAuthenticator) -> None:
+    def __init__(self, config: Path, directory: Path, disk: HostDisk, trust: PeerHostAuthenticator) -> None:
         """Load the current list from the domain ``directory``, which ``disk`` writes to.
 
         ``config`` is the link service's configuration file.
@@ -128,7 +128,7 @@ class PeerHostList:
         configuration = load(self._config, LinkConfiguration)
         if configuration.hosts and Path(configuration.hosts).exists():
             self._update_list_file(configuration, load(Path(configuration.hosts), other_hosts.PeerHostAddresses))
-        return other_hosts.load_with_other_hosts(self._config, LinkConfiguration)
+        return other_hosts.load_config_with_peer_addresses(self._config, LinkConfiguration)
 
     def _update_list_file(self, configuration: LinkConfiguration, configured: other_hosts.PeerHostAddresses) -> None:
         modules = tuple(sorted(service for service in configuration.offers if service.startswith("module-")))

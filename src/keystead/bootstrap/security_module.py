@@ -22,7 +22,7 @@ from keystead.bootstrap.runtime.audit_export import serve_audit_trail
 from keystead.bootstrap.runtime.monitoring import serve_monitoring
 from keystead.bootstrap.runtime.process import run_event_loop, wait_for_stop_signal
 from keystead.bootstrap.runtime.socket_discovery import find_sockets
-from keystead.bootstrap.runtime.trust_anchors import PartnerDomains, load_trusted_key, watch_partner_domains
+from keystead.bootstrap.runtime.trust_anchors import TrustedRegions, load_trusted_key, watch_partner_domains
 from keystead.core.operations.recipients import RecipientVerifier, UnconfiguredAttestationVerifier
 from keystead.core.ports import Clock, Disk, Randomness
 from keystead.core.protocols.monitoring import MonitoringReport
@@ -40,9 +40,9 @@ from keystead.services.security_module.device import Hsm
 from keystead.services.security_module.event_log import EventLog
 from keystead.services.security_module.module import OperatingSystemInterfaces, SecurityModule, TrustAnchors
 from keystead.services.security_module.state import memory_slot, module_file, store
-from keystead.services.security_module.state.device_slot import DeviceRootSecretStorage
+from keystead.services.security_module.state.device_slot import RootSecretsInHsm
 from keystead.services.security_module.state.escrow import EscrowClients, EscrowConnection, RootSecretEscrow
-from keystead.services.security_module.state.root_slot import FileRootSecretStorage, RootSecretStorage
+from keystead.services.security_module.state.root_slot import RootSecretsInFiles, RootSecretStorage
 from keystead.services.security_module.vault.rsa_keys import ON_DEMAND_THREAD_NICENESS, BackgroundWorker, RsaKeyPool
 from keystead.transport.clients.device_client import DeviceClient
 from keystead.transport.unix import UNIX_ADDRESS_SCHEME, UnixNetwork
@@ -54,11 +54,11 @@ _DOMAIN_ID_BYTES = 32
 
 def serve(config: Path) -> int:
     """Run the security module until a signal stops it; raises OperatorError."""
-    serve_with_randomness(load(config, ModuleConfiguration), SystemRandomness())
+    run_module(load(config, ModuleConfiguration), SystemRandomness())
     return 0
 
 
-def serve_with_randomness(configuration: ModuleConfiguration, randomness: Randomness) -> None:
+def run_module(configuration: ModuleConfiguration, randomness: Randomness) -> None:
     """Run a module with this source of randomness until a signal stops it; raises OperatorError."""
     clock = HostClock()
     with open(sys.stderr.fileno(), "wb", buffering=0, closefd=False) as sink:  # noqa: TID251  # the log
@@ -83,7 +83,7 @@ async def _serve(
     hardening: process_hardening.HardeningStatus,
 ) -> None:
     pin = partial(_read_pinned_domain_id, Path(configuration.pin))
-    partners = PartnerDomains(Path(configuration.partners))
+    partners = TrustedRegions(Path(configuration.partners))
     trust_anchors = TrustAnchors(
         attestation=attestation_verifier,
         key_stores=tuple([load_trusted_key(Path(file), "key_stores") for file in configuration.key_stores]),
@@ -129,7 +129,7 @@ async def _serve(
 async def _listen(
     module: SecurityModule,
     configuration: ModuleConfiguration,
-    partners: PartnerDomains,
+    partners: TrustedRegions,
     log_started: Callable[[], None],
 ) -> None:
     network = UnixNetwork(group_may_connect=configuration.group_may_connect)
@@ -148,7 +148,7 @@ async def _listen(
         # SIGTERM as soon as it sees this line.
         asyncio.get_running_loop().call_soon(log_started)
         partner_watcher = asyncio.create_task(
-            watch_partner_domains(partners, _create_partner_domain_error_logger(event_log))
+            watch_partner_domains(partners, _create_logger_for_reload_errors(event_log))
         )
         signing = asyncio.create_task(_sign_audit_trail_periodically(module))
         device_prober = asyncio.create_task(_probe_device_periodically(module))
@@ -172,7 +172,7 @@ async def _probe_device_periodically(module: SecurityModule) -> None:
         module.probe_device()
 
 
-def _create_partner_domain_error_logger(event_log: EventLog) -> Callable[[str], None]:
+def _create_logger_for_reload_errors(event_log: EventLog) -> Callable[[str], None]:
     return lambda reason: event_log.log_throttled("partners not followed", reason=reason)
 
 
@@ -254,7 +254,7 @@ def _open_root_secret_file(disk: Disk, randomness: Randomness) -> RootSecretStor
             "the configuration field 'root_slot' cannot be changed: this module stores its root secret only in memory",
             'change the setting back to root_slot = "memory"',
         )
-    return FileRootSecretStorage(disk, randomness)
+    return RootSecretsInFiles(disk, randomness)
 
 
 @asynccontextmanager
@@ -282,7 +282,7 @@ async def _open_root_secret_in_hsm(
 def _try_open_root_secret_in_hsm(device: Hsm, event_log: EventLog) -> RootSecretStorage | None:
     """Return the storage for the module's root secret in an HSM, or None if the HSM does not respond."""
     try:
-        slot = DeviceRootSecretStorage(device)
+        slot = RootSecretsInHsm(device)
         slot.load_secrets()
     except DeviceUnavailable as refusal:
         event_log.log_throttled("device awaited", reason=str(refusal))
@@ -294,7 +294,7 @@ def _try_open_root_secret_in_hsm(device: Hsm, event_log: EventLog) -> RootSecret
 async def _open_root_secret_in_memory(
     configuration: ModuleConfiguration, disk: Disk, randomness: Randomness, event_log: EventLog
 ) -> AsyncIterator[RootSecretStorage]:
-    if FileRootSecretStorage(disk, randomness).load_secrets():
+    if RootSecretsInFiles(disk, randomness).load_secrets():
         raise OperatorError(
             "the module's root secret is in a file and cannot be moved to memory: copies of the disk may contain it",
             'add a new module with root_slot = "memory", and remove this one',
@@ -305,17 +305,17 @@ async def _open_root_secret_in_memory(
             "set the configuration field 'keepers' to a pattern that matches the sockets "
             "on which the other modules accept such copies",
         )
-    slot = memory_slot.MemoryRootSecretStorage(
-        _load_or_create_root_secret_name(disk, randomness),
+    slot = memory_slot.RootSecretsInMemory(
+        _load_or_create_root_secret_id(disk, randomness),
         module_file.read_generation(disk),
         partial(module_file.can_open, disk),
         randomness,
     )
-    escrows = partial(_find_root_secret_peer_addresses, configuration.keepers, configuration.keeper)
+    escrows = partial(_find_sockets_of_other_modules, configuration.keepers, configuration.keeper)
     # ``own_user_only`` stops another local user (attacker T9 in the threat model) from collecting root secrets by
     # posing as a module that holds them in escrow.
     clients = EscrowClients(slot, UnixNetwork(own_user_only=True), escrows, randomness, event_log)
-    running = asyncio.create_task(clients.run())
+    running = asyncio.create_task(clients.stay_connected_to_other_modules())
     try:
         event_log.log("root secret awaited", keepers=configuration.keepers)
         await clients.wait_until_ready()
@@ -325,16 +325,16 @@ async def _open_root_secret_in_memory(
         await asyncio.gather(running, return_exceptions=True)
 
 
-def _load_or_create_root_secret_name(disk: Disk, randomness: Randomness) -> bytes:
+def _load_or_create_root_secret_id(disk: Disk, randomness: Randomness) -> bytes:
     """Return the random ID under which other modules hold this module's root secret; the first start creates it."""
     name = disk.read(ROOT_SECRET_ID_FILE)
     if name is None:
-        name = randomness.token(ROOT_SECRET_ID_BYTES)
+        name = randomness.generate_bytes(ROOT_SECRET_ID_BYTES)
         disk.write(ROOT_SECRET_ID_FILE, name)
     return name
 
 
-def _find_root_secret_peer_addresses(pattern: str, own: str | None) -> frozenset[str]:
+def _find_sockets_of_other_modules(pattern: str, own: str | None) -> frozenset[str]:
     """Return the sockets of the other modules that can hold this module's root secret.
 
     The module's own socket is excluded, because a copy in its own memory would be lost when it stops.

@@ -16,31 +16,35 @@ from aiohttp.web import Server
 from keystead.bootstrap.runtime import service_config
 from keystead.bootstrap.runtime.monitoring import serve_monitoring
 from keystead.bootstrap.runtime.process import ServiceLog, run_event_loop, wait_for_stop_signal
-from keystead.bootstrap.runtime.served_region import ServedRegion, build_served_region, require_readable_repository
+from keystead.bootstrap.runtime.served_region import (
+    ServedRegion,
+    build_components_for_region,
+    require_readable_repository,
+)
 from keystead.core import metrics
 from keystead.core.ports import Clock
-from keystead.core.protocols.authentication import StorageBatch
+from keystead.core.protocols.authentication import S3RequestBatch
 from keystead.core.protocols.monitoring import MonitoringReport
 from keystead.host import system
 from keystead.host.config import other_hosts, request_quotas, schema
 from keystead.host.listener import load_certificate, open_listener, require_tls_unless_loopback
 from keystead.host.object_store import get_free_capacity, load_request_signer
 from keystead.key_requests.admission import AdmissionController
-from keystead.persistence.domain_directory import poll_for_new_tokens
-from keystead.persistence.schema import SqlFormatLevelRepository
+from keystead.persistence.domain_directory import poll_for_new_domain_tokens
+from keystead.persistence.schema import SqlDataFormatLevelRepository
 from keystead.primitives.process_hardening import harden_process
 from keystead.primitives.randomness import SystemRandomness
 from keystead.services.storage.application import StorageApplication
 from keystead.services.storage.bucket_records import BucketRecordStore
-from keystead.services.storage.key_writer import PollingKeyWriter
-from keystead.services.storage.module_key_service import ModuleKeyService
+from keystead.services.storage.key_writer import CoordinatorBackedKeyWriter
+from keystead.services.storage.module_key_service import SecurityModuleKmsClient
 from keystead.services.storage.object_store import ObjectStore
 from keystead.services.storage.record_renewal import BucketRecordReencryptor, RenewRecords
-from keystead.services.storage.sweep import OrphanRecordSweeper
+from keystead.services.storage.sweep import LeftoverMetadataCleaner
 from keystead.services.storage.ttl_cache import TtlCache
 from keystead.transport import unix
 from keystead.transport.clients.authentication_client import AuthenticationClient
-from keystead.transport.clients.record_renewal_client import reseal_records
+from keystead.transport.clients.record_renewal_client import reencrypt_bucket_records
 
 _BackgroundTask: TypeAlias = Coroutine[object, object, None]
 _MAX_HTTP_LINE_BYTES: Final = 32_768
@@ -72,7 +76,7 @@ def _create_server_logger(report: Callable[[str, str], None]) -> Logger:
 def serve(config: Path) -> int:
     """Run a storage service until a signal stops it, then finish the requests in flight; raises OperatorError."""
     harden_process(strict=False)
-    configuration = other_hosts.load_with_other_hosts(config, schema.StorageConfiguration)
+    configuration = other_hosts.load_config_with_peer_addresses(config, schema.StorageConfiguration)
     certificate = load_certificate(configuration.tls_cert, configuration.tls_key)
     require_tls_unless_loopback(configuration.host, tls=certificate is not None)
     identity = service_config.load_operator_identity(configuration.operator_key)
@@ -85,13 +89,14 @@ def serve(config: Path) -> int:
         identity.operator,
         identity.key,
         configuration.remote_authentication,
-        StorageBatch,
+        S3RequestBatch,
     )
     domains = service_config.load_pinned_domains(configuration.regions)
     for region in configuration.regions:
         asyncio.run(require_readable_repository(region.repository))
     regions = [
-        build_served_region(region, domains, identity, network, clock, randomness) for region in configuration.regions
+        build_components_for_region(region, domains, identity, network, clock, randomness)
+        for region in configuration.regions
     ]
     application = StorageApplication(
         store,
@@ -100,10 +105,10 @@ def serve(config: Path) -> int:
         clock,
         randomness,
         configuration.domain_name,
-        partial(_read_lowest_format_level, [SqlFormatLevelRepository(region.database) for region in regions]),
+        partial(_read_lowest_format_level, [SqlDataFormatLevelRepository(region.database) for region in regions]),
         log.log_internal_error,
     )
-    renew = partial(reseal_records, network, configuration.authentication, identity)
+    renew = partial(reencrypt_bucket_records, network, configuration.authentication, identity)
     background_tasks = [
         *_create_maintenance_tasks(store, renew, clock, log),
         *_create_connection_tasks(config, regions, authentication, log),
@@ -141,18 +146,20 @@ def _create_key_service(
     regions: Sequence[ServedRegion],
     clock: Clock,
     randomness: SystemRandomness,
-) -> ModuleKeyService:
+) -> SecurityModuleKmsClient:
     admission = AdmissionController(clock, request_quotas.compute_rates(configuration.request_quotas, 1))
     executions = {
-        served.region: served.build_request_executor(admission, randomness, writer=PollingKeyWriter(served.reader))
+        served.region: served.build_request_executor(
+            admission, randomness, writer=CoordinatorBackedKeyWriter(served.reader)
+        )
         for served in regions
     }
-    return ModuleKeyService(admission, executions)
+    return SecurityModuleKmsClient(admission, executions)
 
 
-async def _read_lowest_format_level(repositories: Sequence[SqlFormatLevelRepository]) -> int:
+async def _read_lowest_format_level(repositories: Sequence[SqlDataFormatLevelRepository]) -> int:
     """Return the lowest format level of all regions."""
-    return min([await repository.read_level() for repository in repositories])
+    return min([await repository.read_data_format_level() for repository in repositories])
 
 
 def _create_http_server(application: StorageApplication, log: ServiceLog) -> Server:
@@ -176,7 +183,7 @@ def _create_maintenance_tasks(
     renewal = BucketRecordReencryptor(store, BucketRecordStore(store, TtlCache(store, clock)), renew)
     return [
         renewal.run(log.create_throttled_logger("bucket_records_not_renewed")),
-        OrphanRecordSweeper(store, clock).run(log.create_throttled_logger("sweep_failed")),
+        LeftoverMetadataCleaner(store, clock).run(log.create_throttled_logger("sweep_failed")),
     ]
 
 
@@ -196,7 +203,7 @@ def _create_connection_tasks(
         *(region.watch_standbys(log) for region in regions),
         authentication.run(),
         *(
-            poll_for_new_tokens(region.domain, log.create_throttled_logger("domain_directory_not_followed"))
+            poll_for_new_domain_tokens(region.domain, log.create_throttled_logger("domain_directory_not_followed"))
             for region in regions
         ),
         service_config.watch_module_addresses(config, schema.StorageConfiguration, apply_configuration, log_failure),

@@ -120,7 +120,7 @@ def serve_console_page(
 
 
 @app.command("client-model")
-def install_client_model(
+def install_boto3_service_model(
     *,
     directory: Annotated[
         Path, typer.Option(metavar="DIRECTORY", help="Directory from which boto3 and the AWS CLI load service models.")

@@ -113,9 +113,11 @@ def count_requests(  # noqa: PLR0913, options of a command
 ) -> None:
     """Count requests by hour, account, key, operation, and the service that acted for the caller."""
     from keystead.admin.audit.trails import AuditFilterOptions
-    from keystead.admin.audit.usage import show_usage
+    from keystead.admin.audit.usage import show_request_counts
 
     filter_options = AuditFilterOptions(
         key=key, principal=principal, operation=operation, request="", since=since, until=until, failed=False
     )
-    raise typer.Exit(show_usage(data, tuple(trail or ()), archive, filter_options, as_csv=as_csv, as_json=as_json))
+    raise typer.Exit(
+        show_request_counts(data, tuple(trail or ()), archive, filter_options, as_csv=as_csv, as_json=as_json)
+    )

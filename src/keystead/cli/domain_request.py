@@ -37,7 +37,7 @@ LoseKeysOption = Annotated[
 ]
 
 
-class PlacementAttributeScope(StrEnum):
+class ModulesOrOperators(StrEnum):
     """The kinds of party for which a domain can require attributes."""
 
     MODULES = "modules"
@@ -178,9 +178,11 @@ def remove_module(
     lose_keys: LoseKeysOption = False,
 ) -> None:
     """Remove a security module."""
-    from keystead.admin.domain.changes import build_member_removal
+    from keystead.admin.domain.changes import build_change_to_remove_member
 
-    _request_change(context, lambda state, _: build_member_removal(state, name, lost=lost, loses_keys=lose_keys))
+    _request_change(
+        context, lambda state, _: build_change_to_remove_member(state, name, lost=lost, loses_keys=lose_keys)
+    )
 
 
 @app.command("add-operator")
@@ -194,9 +196,9 @@ def add_operator(
     ] = None,
 ) -> None:
     """Add an operator, or change an existing operator's name or permissions."""
-    from keystead.admin.domain.changes import build_operator_change
+    from keystead.admin.domain.changes import build_change_to_add_operator
 
-    _request_change(context, lambda *_: build_operator_change(name, public_key, permission or []))
+    _request_change(context, lambda *_: build_change_to_add_operator(name, public_key, permission or []))
 
 
 @app.command("remove-operator")
@@ -223,9 +225,9 @@ def change_rules(
     ] = None,
 ) -> None:
     """Replace all quorum rules. Changes without their own --rule need the quorum set with --constitutional."""
-    from keystead.admin.domain.changes import build_rules_change
+    from keystead.admin.domain.changes import build_change_to_replace_rules
 
-    _request_change(context, lambda state, _: build_rules_change(state, constitutional, rule or []))
+    _request_change(context, lambda state, _: build_change_to_replace_rules(state, constitutional, rule or []))
 
 
 @app.command("change-parameters")
@@ -243,7 +245,7 @@ def change_parameters(
 
 
 @app.command("set-attributes")
-def set_attributes(
+def set_module_or_operator_attributes(
     context: typer.Context,
     name: Annotated[
         str, typer.Argument(help="Name or ID of a module or operator. An ID also works before it is added.")
@@ -251,24 +253,24 @@ def set_attributes(
     attributes: AttributesArgument = None,
 ) -> None:
     """Replace the attributes of a module or operator."""
-    from keystead.admin.domain.changes import build_attributes_change
+    from keystead.admin.domain.changes import build_change_to_set_attributes
 
-    _request_change(context, lambda state, _: build_attributes_change(state, name, attributes or []))
+    _request_change(context, lambda state, _: build_change_to_set_attributes(state, name, attributes or []))
 
 
 @app.command("demand-attributes")
 def require_attributes(
     context: typer.Context,
     of: Annotated[
-        PlacementAttributeScope,
+        ModulesOrOperators,
         typer.Argument(help="Who must have the attributes: modules, or operators with the govern permission."),
     ],
     attributes: AttributesArgument = None,
 ) -> None:
     """Set the attributes that modules or operators must have to join the domain. Replaces the current set."""
-    from keystead.admin.domain.changes import build_required_attributes_change
+    from keystead.admin.domain.changes import build_change_to_require_attributes
 
-    _request_change(context, lambda state, _: build_required_attributes_change(state, of.value, attributes or []))
+    _request_change(context, lambda state, _: build_change_to_require_attributes(state, of.value, attributes or []))
 
 
 @app.command("drop-domain-key")
@@ -283,10 +285,11 @@ def drop_domain_key(
     lose_keys: LoseKeysOption = False,
 ) -> None:
     """Destroy a retired domain key on every module. Each module also gets a new key pair for receiving domain keys."""
-    from keystead.admin.domain.changes import build_domain_key_drop
+    from keystead.admin.domain.changes import build_change_to_drop_domain_key
 
     _request_change(
-        context, lambda state, peers: build_domain_key_drop(state, peers, key, park or [], loses_keys=lose_keys)
+        context,
+        lambda state, peers: build_change_to_drop_domain_key(state, peers, key, park or [], loses_keys=lose_keys),
     )
 
 
@@ -301,11 +304,9 @@ def renew_sealing_key(context: typer.Context, address: ModuleAddressArgument) ->
 @app.command("record-destruction")
 def record_sealing_key_destruction(context: typer.Context, address: ModuleAddressArgument) -> None:
     """Make a removed module destroy the private key that decrypts domain keys, and record its signed confirmation."""
-    from keystead.core.domain.change_request import RecordSealingKeyDestruction
+    from keystead.core.domain.change_request import MarkSealingKeysDestroyed
 
-    _request_change(
-        context, lambda _, peers: RecordSealingKeyDestruction(peers.request_sealing_key_destruction(address))
-    )
+    _request_change(context, lambda _, peers: MarkSealingKeysDestroyed(peers.request_sealing_key_destruction(address)))
 
 
 @app.command("abandon")
@@ -323,9 +324,9 @@ def abandon_pending_change(
     ] = None,
 ) -> None:
     """Cancel an approved change that is stuck. Works only if no module has installed the change yet."""
-    from keystead.admin.domain.changes import build_abandon_token_change
+    from keystead.admin.domain.changes import build_change_to_abandon_token
 
-    _request_change(context, lambda state, peers: build_abandon_token_change(state, peers, token, lost or []))
+    _request_change(context, lambda state, peers: build_change_to_abandon_token(state, peers, token, lost or []))
 
 
 @app.command("discard-damaged")
@@ -334,9 +335,9 @@ def discard_damaged_key_data(
     keys: Annotated[list[str], typer.Argument(help="IDs or ARNs of the customer keys with damaged records.")],
 ) -> None:
     """Discard damaged parts of customer keys to unblock a domain key rotation. The request shows what will be lost."""
-    from keystead.admin.domain.changes import build_discard_damaged_change
+    from keystead.admin.domain.changes import build_change_to_discard_damaged_data
 
-    _request_change(context, lambda _, peers: build_discard_damaged_change(peers, keys))
+    _request_change(context, lambda _, peers: build_change_to_discard_damaged_data(peers, keys))
 
 
 @app.command("recover")
@@ -351,6 +352,8 @@ def recover(
     ] = None,
 ) -> None:
     """Continue with only the listed members. Use this if so many members are gone that normal changes fail."""
-    from keystead.admin.domain.changes import build_recovery_change
+    from keystead.admin.domain.changes import build_change_to_recover_domain
 
-    _request_change(context, lambda state, peers: build_recovery_change(state, peers, keep, add or [], offline or []))
+    _request_change(
+        context, lambda state, peers: build_change_to_recover_domain(state, peers, keep, add or [], offline or [])
+    )

@@ -39,7 +39,7 @@ def add_storage_service(
 
     store = ObjectStoreAccess(object_store, object_store_credentials)
     approval = RequestOptions.from_arguments(output, expires, sign_with, as_json=as_json)
-    service = ServiceOptions(service_name=service_names.STORAGE, root=root, object_store=store)
+    service = ServiceOptions(service_name=service_names.STORAGE_SERVICE, root=root, object_store=store)
     raise typer.Exit(add_service(service, approval, as_json=as_json))
 
 
@@ -60,7 +60,7 @@ def add_identity_service(
 
     approval = RequestOptions.from_arguments(output, expires, sign_with, as_json=as_json)
     service = ServiceOptions(
-        service_name=service_names.IDENTITY,
+        service_name=service_names.IDENTITY_SERVICE,
         root=root,
         identity_tls_cert=identity_tls_cert,
         identity_tls_key=identity_tls_key,
@@ -87,16 +87,18 @@ def add_kmip_service(  # noqa: PLR0913, options of a command
 
     settings = host.parse_kmip_options(kmip_port, kmip_tls_name, kmip_tls_cert, kmip_tls_key, is_enabled=True)
     approval = RequestOptions.from_arguments(output, expires, sign_with, as_json=as_json)
-    service = ServiceOptions(service_name=service_names.KMIP, root=root, kmip=settings)
+    service = ServiceOptions(service_name=service_names.KMIP_SERVICE, root=root, kmip=settings)
     raise typer.Exit(add_service(service, approval, as_json=as_json))
 
 
 @app.command("events")
-def add_event_reader(*, root: RootOption = Path("/"), as_json: JsonOption = False) -> None:
+def add_audit_event_reader(*, root: RootOption = Path("/"), as_json: JsonOption = False) -> None:
     """Add the event reader, so that accounts can look up who used their keys. Restarts the modules one at a time."""
     from keystead.admin.provision.add_service import ServiceOptions, add_service
 
-    raise typer.Exit(add_service(ServiceOptions(service_name=service_names.EVENTS, root=root), None, as_json=as_json))
+    raise typer.Exit(
+        add_service(ServiceOptions(service_name=service_names.EVENT_READER_SERVICE, root=root), None, as_json=as_json)
+    )
 
 
 @app.command("fetcher")
@@ -112,7 +114,9 @@ def add_issuer_key_fetcher(
     """Add the service that downloads identity providers' public keys. Restarts the authentication service."""
     from keystead.admin.provision.add_service import ServiceOptions, add_service
 
-    service = ServiceOptions(service_name=service_names.FETCHER, root=root, issuer_hosts=tuple(issuer_host))
+    service = ServiceOptions(
+        service_name=service_names.JWKS_FETCHER_SERVICE, root=root, issuer_hosts=tuple(issuer_host)
+    )
     raise typer.Exit(add_service(service, None, as_json=as_json))
 
 
@@ -134,7 +138,10 @@ def add_audit_archiver(
     from keystead.admin.provision.add_service import ServiceOptions, add_service
 
     service = ServiceOptions(
-        service_name=service_names.AUDIT, root=root, audit_archives=tuple(audit_archive), audit_keep=audit_keep
+        service_name=service_names.AUDIT_ARCHIVER_SERVICE,
+        root=root,
+        audit_archives=tuple(audit_archive),
+        audit_keep=audit_keep,
     )
     raise typer.Exit(add_service(service, None, as_json=as_json))
 
@@ -145,5 +152,5 @@ def add_key_store_service(*, root: RootOption = Path("/"), as_json: JsonOption =
     from keystead.admin.provision.add_service import ServiceOptions, add_service
 
     raise typer.Exit(
-        add_service(ServiceOptions(service_name=service_names.KEY_STORES, root=root), None, as_json=as_json)
+        add_service(ServiceOptions(service_name=service_names.KEY_STORE_SERVICE, root=root), None, as_json=as_json)
     )

@@ -10,7 +10,7 @@ from keystead.cli.options import ClientDataOption, JsonOption, ProfileOption, Re
 from keystead.errors import UsageError
 
 
-class RestrictedAction(StrEnum):
+class ActionNeedingExplicitAllow(StrEnum):
     """An action that the default key policy does not allow."""
 
     SHRED = "shred"
@@ -148,7 +148,7 @@ def enable(
 @app.command("allow")
 def allow_shred_or_suspend(
     key: KeyArgument,
-    action: Annotated[RestrictedAction, typer.Argument(help="What to allow. suspend includes reinstate.")],
+    action: Annotated[ActionNeedingExplicitAllow, typer.Argument(help="What to allow. suspend includes reinstate.")],
     *,
     profile: ProfileOption = None,
     region: RegionOption = None,
@@ -201,10 +201,10 @@ def suspend(
     Asks you to confirm.
     """
     from keystead.admin.client.connection import ConnectionOptions
-    from keystead.admin.client.key_changes import suspend_to_file, suspend_with_public_key
+    from keystead.admin.client.key_changes import suspend_key_by_export, suspend_with_public_key
 
     file = _choose_one_file(sealed_key, public_key, "--public-key")
-    run = suspend_to_file if public_key is None else suspend_with_public_key
+    run = suspend_key_by_export if public_key is None else suspend_with_public_key
     raise typer.Exit(run(ConnectionOptions(profile, region, data), key, file, confirmed=yes, as_json=as_json))
 
 

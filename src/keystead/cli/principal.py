@@ -145,7 +145,7 @@ def update(  # noqa: PLR0913, options of a command
 
 
 @app.command("key")
-def create_key_for_principal(
+def create_access_key_for_principal(
     name: PrincipalNameArgument,
     *,
     public: Annotated[
@@ -182,9 +182,9 @@ def create_temporary_credentials(
     as_json: JsonOption = False,
 ) -> None:
     """Create a session and print its temporary credentials. Use --json for AWS credential_process."""
-    from keystead.admin.iam.principals import PrincipalAttachments, SessionOptions, create_session
+    from keystead.admin.iam.principals import PrincipalAttachments, TemporaryCredentialsOptions, create_session
 
-    options = SessionOptions(
+    options = TemporaryCredentialsOptions(
         name=session_name,
         seconds=duration,
         second_factor=second_factor,
@@ -298,6 +298,6 @@ def reinstate(
     as_json: JsonOption = False,
 ) -> None:
     """Roll principals back to an older copy, on all hosts. Access keys revoked since then become valid again."""
-    from keystead.admin.iam.sealing_keys import reinstate_identities
+    from keystead.admin.iam.sealing_keys import restore_identity_store
 
-    raise typer.Exit(reinstate_identities(data, source, as_json=as_json))
+    raise typer.Exit(restore_identity_store(data, source, as_json=as_json))

@@ -42,11 +42,11 @@ def make_recovery_member(
 ) -> None:
     """Create a passphrase-protected recovery member, and write its public identity to a file."""
     from keystead.admin.domain.documents import DomainDocumentLocation
-    from keystead.admin.recovery.commands import RecoveryMemberFiles, create_recovery_member
+    from keystead.admin.recovery.commands import RecoveryMemberFiles, create_offline_recovery_member
 
     source = DomainDocumentLocation(data=data, directory=domain_directory, domain=domain)
     raise typer.Exit(
-        create_recovery_member(RecoveryMemberFiles(medium, passphrase_file), source, output, as_json=as_json)
+        create_offline_recovery_member(RecoveryMemberFiles(medium, passphrase_file), source, output, as_json=as_json)
     )
 
 

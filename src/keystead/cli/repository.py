@@ -29,9 +29,9 @@ def move(
 @app.command("losses")
 def show_lost_changes(*, data: DataOption = DEFAULT_DATA_DIRECTORY, as_json: JsonOption = False) -> None:
     """Show the committed changes that the database has lost, and the affected keys."""
-    from keystead.admin.repository.lost_changes import show_losses
+    from keystead.admin.repository.lost_changes import print_lost_changes
 
-    raise typer.Exit(show_losses(data, as_json=as_json))
+    raise typer.Exit(print_lost_changes(data, as_json=as_json))
 
 
 @app.command()
@@ -60,4 +60,4 @@ def accept_lost_changes(
     """Accept that the lost changes are gone, and resume service without them."""
     from keystead.admin.repository import lost_changes
 
-    raise typer.Exit(lost_changes.accept_loss(data, yes=yes, as_json=as_json))
+    raise typer.Exit(lost_changes.accept_lost_changes(data, yes=yes, as_json=as_json))

@@ -40,7 +40,7 @@ class Backoff:
             self.reset()
         delay = min(self._delay_seconds, max_seconds or self._max_seconds)
         self._delay_seconds = delay * 2
-        return delay if self._jitter is None else delay * (0.5 + self._jitter.token(1)[0] / 512)
+        return delay if self._jitter is None else delay * (0.5 + self._jitter.generate_bytes(1)[0] / 512)
 
     def reset(self) -> None:
         """Start over with the initial delay, after a success."""

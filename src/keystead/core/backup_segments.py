@@ -7,12 +7,12 @@ import msgspec
 from keystead.core.encoding import StrictCodec
 from keystead.core.journal import Checkpoint, JournalEntry
 from keystead.errors import FormatError
-from keystead.primitives.labels import Label
-from keystead.primitives.sealing import NONCE_BYTES, OVERHEAD_BYTES, derive, seal, unseal
+from keystead.primitives.labels import DomainSeparationLabel
+from keystead.primitives.sealing import NONCE_BYTES, OVERHEAD_BYTES, derive_key_material, seal, unseal
 
 STREAM_KEY_BYTES: Final = 32
 MAX_SEGMENT_BYTES: Final = 128 * 1024 * 1024
-JOURNAL_START_CHECKPOINT: Final = Checkpoint(0, 0, b"")
+EMPTY_JOURNAL_CHECKPOINT: Final = Checkpoint(0, 0, b"")
 """The checkpoint that the first entry of a journal follows."""
 _STREAM_ID_BYTES: Final = 16
 _SEGMENT_FORMAT_BYTE: Final = b"\x01"
@@ -26,7 +26,7 @@ class SegmentReference(msgspec.Struct, frozen=True, array_like=True):
     hash: bytes
 
 
-NO_SEGMENT_REFERENCE: Final = SegmentReference(0, b"")
+NULL_SEGMENT_REFERENCE: Final = SegmentReference(0, b"")
 
 
 class SegmentChain(msgspec.Struct, frozen=True, array_like=True):
@@ -82,7 +82,7 @@ SEGMENT_CODEC: Final[StrictCodec[Segment]] = StrictCodec(Segment, "a segment of 
 def derive_stream_id(stream_key: bytes) -> str:
     """Derive from a continuous backup's key the name of the directory that holds its encrypted segments."""
     stream_id = bytearray(_STREAM_ID_BYTES)
-    derive(stream_key, Label.BACKUP_STREAM_ID, b"", stream_id)
+    derive_key_material(stream_key, DomainSeparationLabel.BACKUP_STREAM_ID, b"", stream_id)
     return stream_id.hex()
 
 
@@ -96,7 +96,7 @@ def seal_segment(stream_key: bytes, number: int, segment: Segment, nonce: bytes)
     return (
         _SEGMENT_FORMAT_BYTE
         + nonce
-        + seal(stream_key, Label.BACKUP_SEGMENT, nonce, content, _build_associated_data(number))
+        + seal(stream_key, DomainSeparationLabel.BACKUP_SEGMENT, nonce, content, _build_associated_data(number))
     )
 
 
@@ -108,7 +108,9 @@ def open_segment(stream_key: bytes, number: int, stored: bytes) -> Segment:
     ):
         raise FormatError("the data is not a segment of a continuous backup")
     nonce, ciphertext = stored[len(_SEGMENT_FORMAT_BYTE) : _HEADER_BYTES], stored[_HEADER_BYTES:]
-    content = unseal(stream_key, Label.BACKUP_SEGMENT, nonce, ciphertext, _build_associated_data(number))
+    content = unseal(
+        stream_key, DomainSeparationLabel.BACKUP_SEGMENT, nonce, ciphertext, _build_associated_data(number)
+    )
     return SEGMENT_CODEC.decode(content)
 
 

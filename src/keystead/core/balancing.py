@@ -17,7 +17,7 @@ SPARE_CAPACITY_CPU_FRACTION: Final = 0.6
 _DELAY_PER_CONNECTION_SECONDS: Final = 0.001
 """Accept delay for each connection by which a process exceeds the least busy one."""
 _MAX_ACCEPT_DELAY_SECONDS: Final = 0.005
-_OVERLOADED_ACCEPT_DELAY_SECONDS: Final = 0.01
+_DELAY_WHEN_OVERLOADED_SECONDS: Final = 0.01
 """How long an overloaded process waits before it accepts a connection."""
 
 
@@ -42,7 +42,7 @@ def compute_accept_delay(own: ProcessLoad, others: Sequence[ProcessLoad]) -> flo
     if not own.can_serve:
         return None
     if _is_overloaded(own, serving):
-        return _OVERLOADED_ACCEPT_DELAY_SECONDS
+        return _DELAY_WHEN_OVERLOADED_SECONDS
     # A saturated process takes no more connections, unless all are saturated.
     rivals = [load for load in serving if own.demand > SATURATED_CPU_FRACTION or load.demand <= SATURATED_CPU_FRACTION]
     least = min((load.connections for load in rivals), default=own.connections)

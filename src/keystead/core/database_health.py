@@ -79,7 +79,7 @@ class DiskStatus(msgspec.Struct, frozen=True, array_like=True):
     """Number of old PostgreSQL data directories that were renamed and kept instead of being deleted."""
 
 
-def is_safe_patroni(version: str) -> bool:
+def is_patroni_version_failover_safe(version: str) -> bool:
     """Return whether a Patroni version prevents a partitioned primary from promoting itself again."""
     return _parse_version(version) >= _parse_version(MIN_SAFE_PATRONI_VERSION)
 

@@ -8,7 +8,7 @@ from typing import Final
 
 import msgspec
 
-from keystead.core.database_health import ServerStatus, is_safe_patroni
+from keystead.core.database_health import ServerStatus, is_patroni_version_failover_safe
 
 MIN_HOSTS_FOR_TAKEOVER: Final = 3
 TIMELINES_SKIPPED_ON_PROMOTION: Final = 10
@@ -78,7 +78,7 @@ def is_disconnected_standby(status: ServerStatus | None) -> bool:
         and status.is_running
         and not status.is_primary
         and status.replication_state != "streaming"
-        and is_safe_patroni(status.patroni.version)
+        and is_patroni_version_failover_safe(status.patroni.version)
     )
 
 

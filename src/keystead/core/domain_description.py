@@ -12,7 +12,7 @@ import msgspec
 from keystead.core.clocks import HostClockReport
 from keystead.core.domain import change_request, domain_token
 from keystead.core.domain.change_preview import format_request_kind
-from keystead.core.domain.installation import InstallationStage
+from keystead.core.domain.installation import TokenInstallationStage
 from keystead.core.domain.state import DomainState, Permission
 from keystead.core.domain_key_rotation.rotation import Rotation, list_reasons_to_keep_old_keys
 from keystead.core.keys.description import to_api_timestamp
@@ -21,7 +21,7 @@ from keystead.errors import FormatError
 from keystead.identifiers import DomainKeyId, ModuleId
 
 MAX_LISTED_VERSIONS: Final = 10
-_STALLED_AFTER_MS: Final = 60_000
+_ROTATION_STALL_TIMEOUT_MS: Final = 60_000
 """A domain key rotation that has re-encrypted no key for this long counts as stalled, rather than merely throttled."""
 
 
@@ -31,7 +31,7 @@ class StoredDomainVersion(msgspec.Struct, frozen=True, kw_only=True):
     version: int
     token: bytes
     accepted: int
-    stage: InstallationStage
+    stage: TokenInstallationStage
     promised: frozenset[ModuleId]
     installed: frozenset[ModuleId]
 
@@ -45,7 +45,7 @@ class RotationBacklog(msgspec.Struct, frozen=True):
     replicas_behind: Sequence[str] = ()
 
 
-class DomainProgressReader(Protocol):
+class DomainStatusReader(Protocol):
     """Reads the status of domain updates, rotations and backups from the database.
 
     Methods may raise RepositoryError.
@@ -60,7 +60,7 @@ class DomainProgressReader(Protocol):
     async def read_last_rotation(self) -> Rotation | None:
         """Return the most recent domain key rotation."""
 
-    async def read_backlog(self, rotation: Rotation) -> RotationBacklog:
+    async def read_rotation_backlog(self, rotation: Rotation) -> RotationBacklog:
         """Return a rotation's backlog: the data that still depends on the old domain keys."""
 
     async def read_last_backup(self) -> tuple[int, frozenset[DomainKeyId] | None] | None:
@@ -122,7 +122,7 @@ def describe_domain_version(stored: StoredDomainVersion, state: DomainState) -> 
         body = domain_token.BODY_CODEC.decode(domain_token.CODEC.decode(stored.token).body)
         change, awaited = (
             format_request_kind(change_request.CODEC.decode(body.approved.request).kind),
-            _list_awaited_members(stored, state, body.state),
+            _list_members_delaying_domain_change(stored, state, body.state),
         )
     except FormatError:  # a newer version of Keystead may have written it
         change, awaited = "unknown", []
@@ -135,10 +135,12 @@ def describe_domain_version(stored: StoredDomainVersion, state: DomainState) -> 
     )
 
 
-def _list_awaited_members(stored: StoredDomainVersion, before: DomainState, after: DomainState) -> list[str]:
+def _list_members_delaying_domain_change(
+    stored: StoredDomainVersion, before: DomainState, after: DomainState
+) -> list[str]:
     awaited = {
-        InstallationStage.ACCEPTED: (after.active_member_ids & before.active_member_ids) - stored.promised,
-        InstallationStage.SPREADING: after.active_member_ids - stored.installed,
+        TokenInstallationStage.ACCEPTED: (after.active_member_ids & before.active_member_ids) - stored.promised,
+        TokenInstallationStage.SPREADING: after.active_member_ids - stored.installed,
     }
     return sorted(after.members_by_id[member].name for member in awaited.get(stored.stage, ()))
 
@@ -149,7 +151,7 @@ def estimate_rewrap_rate(before: Rotation, after: Rotation, elapsed: float, now:
     ``before`` and ``after`` are two snapshots of the rotation, taken ``elapsed`` seconds apart.
     """
     measured = round((after.rewrapped - before.rewrapped) / elapsed)
-    if not after.limit or now - after.last_rewrap > _STALLED_AFTER_MS:
+    if not after.limit or now - after.last_rewrap > _ROTATION_STALL_TIMEOUT_MS:
         return measured
     # A throttled rotation writes a batch and then sleeps for longer than the sampling interval. The measured rate is
     # then 0 or far too high, so the configured limit is reported instead.

@@ -77,7 +77,7 @@ def build_default_omitting_encoder(kind: type[msgspec.Struct], min_fields: int) 
     return write
 
 
-def _reject_tag(*_: object) -> NoReturn:
+def _reject_cbor_tag(*_: object) -> NoReturn:
     raise ValueError("CBOR tags are not allowed")
 
 
@@ -85,7 +85,7 @@ class _CborTagRejecter(Mapping[int, Callable[..., NoReturn]]):
     """Rejects all CBOR tags. With shared values (tags 28 and 29), 300 bytes could expand to 2^40 rules."""
 
     def __getitem__(self, tag: int) -> Callable[..., NoReturn]:
-        return _reject_tag
+        return _reject_cbor_tag
 
     def __iter__(self) -> Iterator[int]:
         return iter(())

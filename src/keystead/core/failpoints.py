@@ -13,7 +13,7 @@ import msgspec
 
 
 @unique
-class DurableStep(StrEnum):
+class DurableWriteKind(StrEnum):
     """The kinds of write that must survive a crash."""
 
     DECISION = "decision"
@@ -79,7 +79,7 @@ class Failpoint(msgspec.Struct, frozen=True):
     """A point in the code at which a test can kill or stop the process."""
 
     side: FailpointPosition
-    step: DurableStep
+    step: DurableWriteKind
 
     def __str__(self) -> str:
         """Return the name that tests use, such as ``before-promise``."""
@@ -87,7 +87,7 @@ class Failpoint(msgspec.Struct, frozen=True):
 
 
 FAILPOINTS: Final = {
-    str(point): point for step in DurableStep for side in FailpointPosition for point in (Failpoint(side, step),)
+    str(point): point for step in DurableWriteKind for side in FailpointPosition for point in (Failpoint(side, step),)
 }
 """All failpoints by name."""
 
@@ -95,13 +95,13 @@ _hook: Callable[[Failpoint], None] | None = None
 _NO_FAILPOINTS: Final = nullcontext()
 
 
-def durable(step: DurableStep) -> AbstractContextManager[None]:
+def mark_durable_write(step: DurableWriteKind) -> AbstractContextManager[None]:
     """Mark the block as a write that must survive a crash, so that tests can kill the process before or after it.
 
     If the block raises, the failpoint after it is skipped.
     """
     # This runs for every batch of requests, so skip the generator-based context manager when failpoints are off.
-    return _NO_FAILPOINTS if _hook is None else _trigger_failpoints_around(step)
+    return _NO_FAILPOINTS if _hook is None else _wrap_write_in_failpoints(step)
 
 
 def set_failpoint_hook(hook: Callable[[Failpoint], None] | None) -> None:
@@ -111,12 +111,12 @@ def set_failpoint_hook(hook: Callable[[Failpoint], None] | None) -> None:
 
 
 @contextmanager
-def _trigger_failpoints_around(step: DurableStep) -> Iterator[None]:
+def _wrap_write_in_failpoints(step: DurableWriteKind) -> Iterator[None]:
     _trigger_failpoint(step, FailpointPosition.BEFORE)
     yield
     _trigger_failpoint(step, FailpointPosition.AFTER)
 
 
-def _trigger_failpoint(step: DurableStep, side: FailpointPosition) -> None:
+def _trigger_failpoint(step: DurableWriteKind, side: FailpointPosition) -> None:
     if _hook is not None:
         _hook(Failpoint(side, step))

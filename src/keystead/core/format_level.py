@@ -29,7 +29,7 @@ def get_level_of_schema_revision(revision: str) -> int:
     )
 
 
-def get_first_revision(level: int) -> str:
+def get_first_schema_revision(level: int) -> str:
     """Return the first database schema revision that belongs to a format level.
 
     ``level`` must be greater than ``MIN_SUPPORTED_FORMAT_LEVEL``.
@@ -37,7 +37,7 @@ def get_first_revision(level: int) -> str:
     return _FIRST_SCHEMA_REVISION_BY_LEVEL[level]
 
 
-def get_last_revision(level: int) -> str | None:
+def get_last_schema_revision(level: int) -> str | None:
     """Return the last database schema revision that belongs to a format level.
 
     Returns None for the newest level, because further revisions may still be added to it.
@@ -46,30 +46,30 @@ def get_last_revision(level: int) -> str | None:
     return None if following is None else f"{int(following) - 1:04}"
 
 
-NONCE_RANDOM_BYTES: Final = 12
+CLIENT_NONCE_RANDOM_PART_BYTES: Final = 12
 """Number of random bytes in a connection's nonce. The remaining bytes report the newest format level that the client
 can read.
 """
-_FORMAT_LEVEL_NONCE_MARKER: Final = b"ksl"
+_NONCE_MAGIC_BYTES: Final = b"ksl"
 """Precedes the format level in a client's nonce, to tell it apart from the random nonce of version 0.1.0."""
 
 
-def build_nonce_with_level(random_bytes: bytes) -> bytes:
+def build_nonce_advertising_formats(random_bytes: bytes) -> bytes:
     """Build the nonce that a client sends to a security module, ending in the newest format level that it can read.
 
     ``random_bytes`` must be CLIENT_NONCE_RANDOM_PART_BYTES long. The level is embedded in the nonce because older
     modules then ignore it: version 0.1.0 accepts any 16 bytes, and sends random ones. TLS 1.3 uses the same technique
     (RFC 8446, section 4.1.3).
     """
-    return random_bytes + _FORMAT_LEVEL_NONCE_MARKER + bytes((MAX_SUPPORTED_FORMAT_LEVEL,))
+    return random_bytes + _NONCE_MAGIC_BYTES + bytes((MAX_SUPPORTED_FORMAT_LEVEL,))
 
 
-def parse_level_from_nonce(nonce: bytes) -> int:
+def parse_advertised_format_level(nonce: bytes) -> int:
     """Return the newest version of the data formats (format level) that a security module's client can read.
 
     The client advertises this level in the last bytes of the nonce that it sends when it connects.
     """
-    return nonce[-1] if nonce[NONCE_RANDOM_BYTES:-1] == _FORMAT_LEVEL_NONCE_MARKER else MIN_SUPPORTED_FORMAT_LEVEL
+    return nonce[-1] if nonce[CLIENT_NONCE_RANDOM_PART_BYTES:-1] == _NONCE_MAGIC_BYTES else MIN_SUPPORTED_FORMAT_LEVEL
 
 
 class PermittedFormatLevel:
@@ -93,7 +93,7 @@ class PermittedFormatLevel:
         """
         return level <= (self._level or MIN_SUPPORTED_FORMAT_LEVEL)
 
-    def require(self, level: int) -> None:
+    def require_at_least(self, level: int) -> None:
         """Raise NeedsHigherLevel unless the module may already write data in the formats of ``level``.
 
         Raises NotReady if no coordinator has reported the installation's format level yet.

@@ -17,17 +17,17 @@ from keystead.errors import FormatError
 from keystead.identifiers import KeyId
 from keystead.primitives.digest import sha256
 
-MIN_FORMAT_LEVEL: Final = 4
+MIN_FORMAT_LEVEL_FOR_JOURNAL: Final = 4
 """Below this level, processes of an earlier version may write changes without recording them."""
 MAX_BATCH_BYTES: Final = 1024 * 1024
 """Size limit for an entry, and for other batches. A single larger item forms a batch of its own."""
 RETENTION_MS: Final = 7 * 86_400_000
 MAX_RETAINED_BYTES: Final = 512 * 1024 * 1024
-_HASH_PURPOSE: Final = "keystead.journal-entry"
+_HASH_DOMAIN_SEPARATOR: Final = "keystead.journal-entry"
 _HASH_FORMAT_VERSION: Final = 1
 
 
-class KeyChangesEvent(msgspec.Struct, frozen=True, array_like=True, tag=1):
+class KeysChangedEvent(msgspec.Struct, frozen=True, array_like=True, tag=1):
     """The changes of one request, or of one step of key maintenance."""
 
     change: KeyTransaction
@@ -46,7 +46,7 @@ class KeyRemovedEvent(msgspec.Struct, frozen=True, array_like=True, tag=3):
     head_hash: bytes
 
 
-RecordedChange: TypeAlias = KeyChangesEvent | KeysRewrappedEvent | KeyRemovedEvent
+RecordedChange: TypeAlias = KeysChangedEvent | KeysRewrappedEvent | KeyRemovedEvent
 CHANGE_CODEC: Final[StrictCodec[RecordedChange]] = StrictCodec(RecordedChange, "a change in the journal")
 _CONTENT_CODEC: Final[StrictCodec[tuple[bytes, ...]]] = StrictCodec(tuple[bytes, ...], "the content of an entry")
 
@@ -92,7 +92,7 @@ class JournalEntry(msgspec.Struct, frozen=True, array_like=True):
 def hash_entry(entry: JournalEntry) -> bytes:
     """Compute the expected hash of a journal entry."""
     fields = (entry.epoch, entry.position, entry.time, entry.previous, sha256(entry.content))
-    return sha256(msgspec.msgpack.encode((_HASH_PURPOSE, _HASH_FORMAT_VERSION, *fields)))
+    return sha256(msgspec.msgpack.encode((_HASH_DOMAIN_SEPARATOR, _HASH_FORMAT_VERSION, *fields)))
 
 
 def build_entry(newest: Checkpoint | None, changes: Sequence[bytes], now: int) -> JournalEntry:
@@ -102,7 +102,7 @@ def build_entry(newest: Checkpoint | None, changes: Sequence[bytes], now: int) -
     return replace(entry, hash=hash_entry(entry))
 
 
-def build_epoch_entry(newest: Checkpoint | None, now: int) -> JournalEntry:
+def build_journal_reset_entry(newest: Checkpoint | None, now: int) -> JournalEntry:
     """Return the journal entry that starts a new epoch, after a restore or an accepted loss of changes.
 
     The new epoch number is the current time rather than the old number plus one. A restored database does not know the
@@ -119,7 +119,7 @@ def find_affected_keys(content: bytes) -> frozenset[KeyId]:
     except FormatError:
         return frozenset()
     match recorded:
-        case KeyChangesEvent(change):
+        case KeysChangedEvent(change):
             return frozenset(key.key_id for key in change.keys)
         case KeyRemovedEvent(key_id):
             return frozenset({key_id})

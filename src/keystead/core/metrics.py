@@ -59,14 +59,16 @@ def _define_metric(process: str, kind: MetricType, name: str, meaning: str, *lab
 _define_common_metric = partial(_define_metric, "every process")
 _define_front_end_metric = partial(_define_metric, "front end")
 
-PROCESS_UP: Final = _define_metric(
+PROCESS_UP_METRIC: Final = _define_metric(
     "each process, at the exporter", "gauge", "keystead_up", "1 if the process responds, else 0"
 )
-PROCESS_READY: Final = _define_common_metric("gauge", "keystead_ready", "1 while the process is ready to serve, else 0")
-CPU_SECONDS: Final = _define_common_metric("counter", "process_cpu_seconds_total", "CPU time used")
-RESIDENT_MEMORY_BYTES: Final = _define_common_metric("gauge", "process_resident_memory_bytes", "Resident memory")
-OPEN_FILE_DESCRIPTORS: Final = _define_common_metric("gauge", "process_open_fds", "Open file descriptors")
-PROCESS_START_TIME: Final = _define_common_metric(
+PROCESS_READY_METRIC: Final = _define_common_metric(
+    "gauge", "keystead_ready", "1 while the process is ready to serve, else 0"
+)
+CPU_SECONDS_METRIC: Final = _define_common_metric("counter", "process_cpu_seconds_total", "CPU time used")
+RESIDENT_MEMORY_BYTES_METRIC: Final = _define_common_metric("gauge", "process_resident_memory_bytes", "Resident memory")
+OPEN_FILE_DESCRIPTORS_METRIC: Final = _define_common_metric("gauge", "process_open_fds", "Open file descriptors")
+PROCESS_START_TIME_METRIC: Final = _define_common_metric(
     "gauge", "process_start_time_seconds", "Process start time, as Unix time"
 )
 
@@ -77,10 +79,10 @@ FRONT_END_REQUESTS_METRIC: Final = _define_front_end_metric(
     "operation",
     "outcome",
 )
-REQUEST_ERRORS: Final = _define_front_end_metric(
+REQUEST_ERRORS_METRIC: Final = _define_front_end_metric(
     "counter", "keystead_request_errors_total", "Failed requests by the error code returned to the client", "error"
 )
-REQUEST_DURATION: Final = _define_front_end_metric(
+REQUEST_DURATION_METRIC: Final = _define_front_end_metric(
     "histogram",
     "keystead_request_duration_seconds",
     "Time from the last byte of a request to its response",
@@ -89,17 +91,17 @@ REQUEST_DURATION: Final = _define_front_end_metric(
 HTTP_CONNECTIONS_METRIC: Final = _define_front_end_metric(
     "gauge", "keystead_http_connections", "Open client connections"
 )
-HTTP_REJECTIONS: Final = _define_front_end_metric(
+HTTP_REJECTIONS_METRIC: Final = _define_front_end_metric(
     "counter", "keystead_http_rejections_total", "Invalid HTTP requests, each of which closes its connection", "reason"
 )
 _PEER_LABELS = ("peer", "region")
-QUEUE_LENGTH: Final = _define_front_end_metric(
+QUEUE_LENGTH_METRIC: Final = _define_front_end_metric(
     "gauge", "keystead_queue_items", "Requests queued for security modules or the authentication service", *_PEER_LABELS
 )
 QUEUE_WAIT_METRIC: Final = _define_front_end_metric(
     "summary", "keystead_queue_wait_seconds", "Time that the first request of a batch waited to be sent", *_PEER_LABELS
 )
-BATCH_DURATION: Final = _define_front_end_metric(
+BATCH_DURATION_METRIC: Final = _define_front_end_metric(
     "summary", "keystead_batch_duration_seconds", "Time from sending a batch of requests to its response", *_PEER_LABELS
 )
 BATCHED_REQUESTS_METRIC: Final = _define_front_end_metric(
@@ -110,7 +112,7 @@ CERTIFICATE_EXPIRY_METRIC: Final = _define_front_end_metric(
     "keystead_certificate_expiration_timestamp_seconds",
     "Earliest expiry in the TLS certificate chain, as Unix time",
 )
-HOST_CLOCK_OFFSET: Final = _define_front_end_metric(
+HOST_CLOCK_OFFSET_METRIC: Final = _define_front_end_metric(
     "gauge",
     "keystead_host_clock_offset_seconds",
     "Minimum time by which another host's clock is ahead of this host's",
@@ -125,7 +127,7 @@ HOST_CERTIFICATE_EXPIRY_METRIC: Final = _define_front_end_metric(
     "Expiry of another host's TLS certificate, as Unix time",
     "host",
 )
-DATABASE_CLOCK_OFFSET: Final = _define_front_end_metric(
+DATABASE_CLOCK_OFFSET_METRIC: Final = _define_front_end_metric(
     "gauge",
     "keystead_database_clock_offset_seconds",
     "Minimum time by which the database's clock is ahead of this host's",
@@ -141,10 +143,10 @@ DATABASE_CALL_DURATION_METRIC: Final = _define_database_metric(
     "region",
     "call",
 )
-DATABASE_FAILURES: Final = _define_database_metric(
+DATABASE_FAILURES_METRIC: Final = _define_database_metric(
     "counter", "keystead_database_failures_total", "Database calls that failed or timed out", "region", "call"
 )
-MODULES_CONNECTED: Final = _define_metric(
+CONNECTED_MODULES_METRIC: Final = _define_metric(
     "front end, authentication service",
     "gauge",
     "keystead_modules_connected",
@@ -154,22 +156,22 @@ MODULES_CONNECTED: Final = _define_metric(
 
 _define_coordinator_metric = partial(_define_metric, "coordinator")
 
-COORDINATOR_IS_LEADER: Final = _define_coordinator_metric(
+COORDINATOR_IS_LEADER_METRIC: Final = _define_coordinator_metric(
     "gauge", "keystead_coordinator_leads", "1 while this coordinator is the leader"
 )
-DOMAIN_VERSION: Final = _define_coordinator_metric(
+DOMAIN_VERSION_METRIC: Final = _define_coordinator_metric(
     "gauge", "keystead_domain_version", "Domain version that every member has installed"
 )
-INSTALLING_DOMAIN_VERSION_METRIC: Final = _define_coordinator_metric(
+PENDING_DOMAIN_VERSION_METRIC: Final = _define_coordinator_metric(
     "gauge", "keystead_installation_version", "Domain version that is being installed, or 0"
 )
-DOMAIN_INSTALL_DELAYED_METRIC: Final = _define_coordinator_metric(
+DOMAIN_CHANGE_OVERDUE_METRIC: Final = _define_coordinator_metric(
     "gauge", "keystead_installation_delayed", "1 while an installation is delayed"
 )
-MEMBER_BLOCKING_INSTALL_GAUGE: Final = _define_coordinator_metric(
+WAITING_FOR_MODULE_METRIC: Final = _define_coordinator_metric(
     "gauge", "keystead_member_waited_for", "1 while an installation waits for this member", "member"
 )
-MEMBER_REACHABLE_METRIC: Final = _define_coordinator_metric(
+SECURITY_MODULE_REACHABLE_METRIC: Final = _define_coordinator_metric(
     "gauge", "keystead_member_reachable", "1 while the coordinator can reach this member", "member"
 )
 ALTERED_RECORDS_METRIC: Final = _define_coordinator_metric(
@@ -183,13 +185,13 @@ ALTERED_RECORDS_METRIC: Final = _define_coordinator_metric(
 DOMAIN_KEY_COUNT_METRIC: Final = _define_coordinator_metric(
     "gauge", "keystead_domain_keys", "Number of domain keys by status: active or retired", "standing"
 )
-LAST_BACKUP_TIME: Final = _define_coordinator_metric(
+LAST_BACKUP_TIME_METRIC: Final = _define_coordinator_metric(
     "gauge", "keystead_backup_timestamp_seconds", "Time of the last backup, as Unix time; 0 if there is none"
 )
-BACKUP_RESTORABLE: Final = _define_coordinator_metric(
+BACKUP_RESTORABLE_METRIC: Final = _define_coordinator_metric(
     "gauge", "keystead_backup_restorable", "1 if there is a backup, and no domain key that it needs was dropped"
 )
-LOST_KEY_CHANGES_METRIC: Final = _define_metric(
+LOST_DATABASE_WRITES_METRIC: Final = _define_metric(
     "coordinator",
     "gauge",
     "keystead_lost_changes",
@@ -202,21 +204,21 @@ JOURNAL_COPY_FAILING_METRIC: Final = _define_metric(
     "1 while this host cannot update its copy of the change journal, and so may not detect lost changes",
 )
 _define_backup_metric = partial(_define_metric, "coordinator, with a continuous backup", "gauge")
-CONTINUOUS_BACKUP_LAG: Final = _define_backup_metric(
+CONTINUOUS_BACKUP_LAG_METRIC: Final = _define_backup_metric(
     "keystead_continuous_backup_lag_seconds", "Time since the backup target last had every change"
 )
-CONTINUOUS_BACKUP_FAILING: Final = _define_backup_metric(
+CONTINUOUS_BACKUP_FAILING_METRIC: Final = _define_backup_metric(
     "keystead_continuous_backup_failing", "1 if the last attempt to update the backup target failed"
 )
 FULL_BACKUP_NEEDED_METRIC: Final = _define_backup_metric(
     "keystead_continuous_backup_needs_full_backup",
     "1 while this host's last full backup plus the backup target cannot restore the current state",
 )
-HOST_OLDER_THAN_BACKUP_METRIC: Final = _define_backup_metric(
+HOST_ROLLBACK_DETECTED_METRIC: Final = _define_backup_metric(
     "keystead_continuous_backup_host_rolled_back",
     "1 if the backup target had newer users or domain documents than this host; reset by the next full backup",
 )
-ROTATION_IN_PROGRESS_GAUGE: Final = _define_coordinator_metric(
+ROTATION_IN_PROGRESS_METRIC: Final = _define_coordinator_metric(
     "gauge", "keystead_rotation_open", "1 while a domain key rotation is in progress"
 )
 ROTATION_STUCK_METRIC: Final = _define_coordinator_metric(
@@ -224,11 +226,11 @@ ROTATION_STUCK_METRIC: Final = _define_coordinator_metric(
     "keystead_rotation_stuck",
     "1 while a domain key rotation is blocked, for example because a quorum has to sign",
 )
-ROTATION_REMAINING_KEYS_GAUGE: Final = _define_coordinator_metric(
+KEYS_LEFT_TO_REWRAP_METRIC: Final = _define_coordinator_metric(
     "gauge", "keystead_rotation_remaining_keys", "Keys that a rotation still has to rewrap"
 )
 
-AUTHENTICATION_VERDICTS: Final = _define_metric(
+AUTHENTICATION_RESULTS_METRIC: Final = _define_metric(
     "authentication service",
     "counter",
     "keystead_authentication_verdicts_total",
@@ -236,13 +238,13 @@ AUTHENTICATION_VERDICTS: Final = _define_metric(
     "verdict",
 )
 
-IDENTITY_KEYS_ROTATABLE_METRIC: Final = _define_metric(
+IDENTITY_STORE_UPGRADED_METRIC: Final = _define_metric(
     "authentication service",
     "gauge",
     "keystead_register_has_own_keys",
     "1 if users, sessions and buckets are encrypted under rotatable keys; 0 if under the single key of version 0.2",
 )
-IDENTITY_STORE_ROLLBACKS: Final = _define_metric(
+IDENTITY_STORE_ROLLBACKS_METRIC: Final = _define_metric(
     "authentication service",
     "counter",
     "keystead_register_went_back_total",
@@ -268,7 +270,7 @@ ACCEPTED_HOST_NAME_COUNT_METRIC: Final = _define_metric(
     "Number of public host names for which signed requests are accepted; 0 if any name is accepted",
 )
 
-KMIP_CONNECTIONS: Final = _define_metric(
+KMIP_CONNECTIONS_METRIC: Final = _define_metric(
     "KMIP service", "gauge", "keystead_kmip_connections", "Open client connections"
 )
 
@@ -276,7 +278,7 @@ _define_key_store_metric = partial(_define_metric, "key store service")
 KEY_STORE_REQUEST_DURATION_METRIC: Final = _define_key_store_metric(
     "histogram", "keystead_key_store_duration_seconds", "Duration of modules' requests to custom key stores", "task"
 )
-KEY_STORE_ERRORS: Final = _define_key_store_metric(
+KEY_STORE_ERRORS_METRIC: Final = _define_key_store_metric(
     "counter",
     "keystead_key_store_errors_total",
     "Failed key store requests by the error code returned",
@@ -285,7 +287,7 @@ KEY_STORE_ERRORS: Final = _define_key_store_metric(
 )
 
 _define_module_metric = partial(_define_metric, "security module")
-MODULE_REQUESTS: Final = _define_module_metric(
+MODULE_REQUESTS_METRIC: Final = _define_module_metric(
     "counter", "keystead_module_requests_total", "Authenticated requests, including retries", "operation"
 )
 MODULE_REJECTED_REQUESTS_METRIC: Final = _define_module_metric(
@@ -294,20 +296,20 @@ MODULE_REJECTED_REQUESTS_METRIC: Final = _define_module_metric(
     "Requests rejected as forged, tampered with or expired, by error type",
     "kind",
 )
-MODULE_CACHE_METRIC: Final = _define_module_metric(
+MODULE_CACHE_BYTES_METRIC: Final = _define_module_metric(
     "gauge", "keystead_module_cache_bytes", "Memory for decrypted metadata records and compiled policies", "cache"
 )
-SECRET_MEMORY_METRIC: Final = _define_module_metric(
+PROTECTED_MEMORY_BYTES_METRIC: Final = _define_module_metric(
     "gauge", "keystead_secret_memory_bytes", "Protected memory for plaintext keys"
 )
 _define_audit_trail_metric = partial(_define_metric, "security module, authentication service")
-AUDIT_TRAIL_BYTES: Final = _define_audit_trail_metric(
+AUDIT_TRAIL_BYTES_METRIC: Final = _define_audit_trail_metric(
     "gauge", "keystead_audit_trail_bytes", "Size of the audit trail on this disk"
 )
-AUDIT_TRAIL_FREE_BYTES: Final = _define_audit_trail_metric(
+AUDIT_DISK_FREE_BYTES_METRIC: Final = _define_audit_trail_metric(
     "gauge", "keystead_audit_trail_free_bytes", "Free space on the disk of the audit trail"
 )
-AUDIT_TRAIL_SIGNATURE_TIME: Final = _define_module_metric(
+LAST_AUDIT_SIGNATURE_TIME_METRIC: Final = _define_module_metric(
     "gauge",
     "keystead_audit_trail_signature_timestamp_seconds",
     "When the audit trail was last signed up to its end, as Unix time",
@@ -321,7 +323,7 @@ UNARCHIVED_AUDIT_FILES_METRIC: Final = _define_metric(
     "destination",
 )
 
-EVENT_INDEX_LAG: Final = _define_metric(
+EVENT_INDEX_LAG_METRIC: Final = _define_metric(
     "event reader",
     "gauge",
     "keystead_events_behind_seconds",
@@ -337,13 +339,13 @@ DATABASE_SERVER_STATE_METRIC: Final = _define_metric(
     "standing",
 )
 _define_database_agent_metric = partial(_define_metric, "database agent", "gauge")
-PATRONI_VERSION_SAFE_METRIC: Final = _define_database_agent_metric(
+PATRONI_SAFE_FOR_FAILOVER_METRIC: Final = _define_database_agent_metric(
     "keystead_database_patroni_safe", "0 if a host's Patroni can lose keys in a failover, else 1", "host", "version"
 )
-DATABASE_DISK_FREE: Final = _define_database_agent_metric(
+DATABASE_DISK_FREE_BYTES_METRIC: Final = _define_database_agent_metric(
     "keystead_database_disk_free_bytes", "Free disk space of each host's database server", "host"
 )
-OLD_DATA_DIRECTORIES_GAUGE: Final = _define_database_agent_metric(
+OLD_DATA_DIRECTORIES_METRIC: Final = _define_database_agent_metric(
     "keystead_database_former_copies", "Old data directories that each host's database server has set aside", "host"
 )
 
@@ -364,12 +366,12 @@ class BatchStatistics:
         self.sent = self.answered = self.items = 0
         self.wait = self.duration = 0.0
 
-    def count_sent(self, wait: float) -> None:
+    def count_sent_batch(self, wait: float) -> None:
         """Record that a batch was sent after its first request had been queued for ``wait`` seconds."""
         self.sent += 1
         self.wait += wait
 
-    def count_completed(self, items: int, duration: float) -> None:
+    def count_completed_batch(self, items: int, duration: float) -> None:
         """Count a batch whose response has arrived."""
         self.answered += 1
         self.items += items
@@ -377,9 +379,9 @@ class BatchStatistics:
 
     def collect_samples(self, waiting: int, *labels: str) -> Iterator[Sample]:
         """Return all samples; ``waiting`` is the length of the queue."""
-        yield QUEUE_LENGTH.sample(waiting, *labels)
+        yield QUEUE_LENGTH_METRIC.sample(waiting, *labels)
         yield Sample(QUEUE_WAIT_METRIC.name, labels, self.wait, (self.sent,))
-        yield Sample(BATCH_DURATION.name, labels, self.duration, (self.answered,))
+        yield Sample(BATCH_DURATION_METRIC.name, labels, self.duration, (self.answered,))
         yield BATCHED_REQUESTS_METRIC.sample(self.items, *labels)
 
 

@@ -26,7 +26,7 @@ class Clock(Protocol):
 class Randomness(Protocol):
     """A cryptographically secure random number generator."""
 
-    def token(self, size: int) -> bytes:
+    def generate_bytes(self, size: int) -> bytes:
         """Return ``size`` random bytes for public values, such as nonces and ids."""
 
     def fill(self, buffer: bytearray | memoryview) -> None:
@@ -101,7 +101,7 @@ class AppendOnlyLog(Protocol):
         broken, the audit write error ``NotWrittenDown`` is raised.
         """
 
-    def resume_at(self, number: int, end: int) -> None:
+    def resume_at_offset(self, number: int, end: int) -> None:
         """Append to the newest file at offset ``end`` from now on, even if another process created the file.
 
         Only for processes that share a lock on the files.

@@ -5,7 +5,7 @@ from typing import Final
 
 _HEX_DIGITS_PER_CODE_UNIT: Final = 4
 """For UTF-16, as in JSON escapes."""
-_FORMULA_START_PATTERN: Final = re.compile(r"""(^|[,;"'])(?=[=+@\-\uFF0B\uFF0D\uFF1D\uFF20])""")
+_SPREADSHEET_FORMULA_PATTERN: Final = re.compile(r"""(^|[,;"'])(?=[=+@\-\uFF0B\uFF0D\uFF1D\uFF20])""")
 """Matches where a spreadsheet would start a formula: at the start of a cell, or after a possible delimiter.
 
 The last four characters are the full-width forms of the formula signs.
@@ -32,7 +32,7 @@ def escape_unprintable_json(line: bytes) -> bytes:
 
 def escape_formulas(text: str) -> str:
     """Insert an apostrophe before anything that a spreadsheet would evaluate, as OWASP recommends."""
-    return _FORMULA_START_PATTERN.sub(r"\1'", text)
+    return _SPREADSHEET_FORMULA_PATTERN.sub(r"\1'", text)
 
 
 def _escape_character(character: str) -> str:

@@ -31,7 +31,8 @@ class RequestIdGenerator:
         """Return a new id."""
         if not self._unused_ids:
             drawn = (
-                int.from_bytes(self._randomness.token(REQUEST_ID_BYTES * _IDS_PER_BATCH), "big") & _RANDOM_BITS_MASK
+                int.from_bytes(self._randomness.generate_bytes(REQUEST_ID_BYTES * _IDS_PER_BATCH), "big")
+                & _RANDOM_BITS_MASK
                 | _VERSION_AND_VARIANT_BITS
             )
             ids = drawn.to_bytes(REQUEST_ID_BYTES * _IDS_PER_BATCH, "big")

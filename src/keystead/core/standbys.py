@@ -14,7 +14,7 @@ import msgspec
 
 SERVER_TIMEOUT_SECONDS: Final = 1.0
 """A server that has not responded for this long counts as lost."""
-_MAX_PRIMARY_POSITION_SAMPLES: Final = 256
+_MAX_RECORDED_WAL_POSITIONS: Final = 256
 """Number of primary positions to store. A standby that lags behind all of them would be useless."""
 
 
@@ -49,16 +49,16 @@ class _ServerState(msgspec.Struct, frozen=True):
     """The newest of the primary's sampled positions that this server is known to have reached."""
 
 
-class ServerTracker:
+class ReplicationLagTracker:
     """Tracks the WAL positions that the servers of one database have reported, by server name."""
 
     def __init__(self, max_lag_seconds: float) -> None:
         """A standby may be read while it has every change that is older than ``max_lag_seconds``."""
         self._max_lag_seconds = max_lag_seconds
-        self._marks: deque[_PrimaryPositionSample] = deque(maxlen=_MAX_PRIMARY_POSITION_SAMPLES)
+        self._marks: deque[_PrimaryPositionSample] = deque(maxlen=_MAX_RECORDED_WAL_POSITIONS)
         self._servers: dict[str, _ServerState] = {}
 
-    def record_position(self, name: str, position: WalPosition, queried_at: float, responded_at: float) -> None:
+    def update_wal_position(self, name: str, position: WalPosition, queried_at: float, responded_at: float) -> None:
         """Record the position that a server reported."""
         if position.is_primary:
             self._marks.append(_PrimaryPositionSample(queried_at, position))
@@ -68,7 +68,7 @@ class ServerTracker:
             reached = None
         self._servers[name] = _ServerState(responded_at, position, reached)
 
-    def retain_only(self, names: Collection[str]) -> None:
+    def forget_servers_not_in(self, names: Collection[str]) -> None:
         """Stop tracking all servers except the named ones."""
         self._servers = {name: server for name, server in self._servers.items() if name in names}
 

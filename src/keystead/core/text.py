@@ -15,7 +15,7 @@ _BYTE_ORDER_MARKS: Final = (
     (codecs.BOM_UTF16_BE, "utf-16-be"),
 )
 _NON_ASCII_OR_CONTROL_PATTERN: Final = re.compile(r"[^\t\n\r -~]")
-_LOOKALIKE_CATEGORIES: Final = frozenset({"Cc", "Cf", "Cn", "Co", "Zs", "Zl", "Zp", "Pd", "Pi", "Pf"})
+_CONFUSABLE_UNICODE_CATEGORIES: Final = frozenset({"Cc", "Cf", "Cn", "Co", "Zs", "Zl", "Zp", "Pd", "Pi", "Pf"})
 """Unicode categories of characters that are invisible or resemble ASCII characters: control and format characters,
 spaces, dashes and typographic quotes."""
 
@@ -61,7 +61,7 @@ def find_lookalike(text: str) -> str:
     import unicodedata  # noqa: PLC0415  # as below
 
     for found in _NON_ASCII_OR_CONTROL_PATTERN.finditer(text):
-        if unicodedata.category(found[0]) in _LOOKALIKE_CATEGORIES:
+        if unicodedata.category(found[0]) in _CONFUSABLE_UNICODE_CATEGORIES:
             return describe_position(text, found.start())
     return ""
 

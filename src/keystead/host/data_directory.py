@@ -101,7 +101,7 @@ class RegionDirectory(msgspec.Struct, frozen=True):
     """Relative to the data directory."""
 
     @property
-    def is_first(self) -> bool:
+    def is_initial_region(self) -> bool:
         """Whether this is the region with which the installation was created."""
         return self.directory == Path()
 
@@ -216,7 +216,7 @@ class DataDirectory(msgspec.Struct, frozen=True):
         import shutil  # noqa: PLC0415 - loads three compression libraries, which no other start needs
 
         remainder = self._list_leftovers()
-        self._write_in_progress_file("")
+        self._write_initialization_marker("")
         fsync_directory(self.path)
         for name in sorted(remainder - {_INITIALIZATION_IN_PROGRESS_FILE}):
             path = self.path / name
@@ -227,7 +227,7 @@ class DataDirectory(msgspec.Struct, frozen=True):
 
     def complete_initialization(self, installation: Installation) -> None:
         """Durably record that the initialization of the directory is complete."""
-        self._write_in_progress_file(dump(installation))
+        self._write_initialization_marker(dump(installation))
         (self.path / _INITIALIZATION_IN_PROGRESS_FILE).rename(self.path / INSTALLATION_FILE)
         fsync_directory(self.path)
 
@@ -245,7 +245,7 @@ class DataDirectory(msgspec.Struct, frozen=True):
         ours = {
             entry
             for entry in names
-            if _INITIALIZATION_IN_PROGRESS_FILE in names and _is_created_by_initialization(entry)
+            if _INITIALIZATION_IN_PROGRESS_FILE in names and _is_file_created_on_first_start(entry)
         }
         if self.list_additional_regions():  # it was restored, and has keys
             ours -= {str(REGIONS_DIRECTORY)}
@@ -257,14 +257,14 @@ class DataDirectory(msgspec.Struct, frozen=True):
             )
         return names
 
-    def _write_in_progress_file(self, content: str) -> None:
+    def _write_initialization_marker(self, content: str) -> None:
         with (self.path / _INITIALIZATION_IN_PROGRESS_FILE).open("w") as file:
             file.write(content)
             file.flush()
             os.fsync(file.fileno())
 
 
-def _is_created_by_initialization(name: str) -> bool:
+def _is_file_created_on_first_start(name: str) -> bool:
     return name in _PATHS_CREATED_BY_INITIALIZATION or _NUMBERED_SERVICE_PATTERN.fullmatch(name) is not None
 
 

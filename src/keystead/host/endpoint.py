@@ -14,15 +14,15 @@ from keystead.core.text import to_utf8
 from keystead.errors import ForbiddenError, NotFoundError, OperatorError
 from keystead.host.data_directory import CREDENTIALS_FILE, RUN_DIRECTORY
 from keystead.host.safe_paths import format_runuser_prefix
-from keystead.host.service_names import AUTHENTICATION, IDENTITY, locate_operator_key
+from keystead.host.service_names import AUTHENTICATION_SERVICE, IDENTITY_SERVICE, locate_operator_key
 from keystead.host.system import HostDisk
 
 T = TypeVar("T", bound=msgspec.Struct)
 
 _ENDPOINT_FILE: Final = "endpoint.json"
-SINGLE_USER_ISOLATION: Final = "one user (development)"
+SHARED_UNIX_USER_MODE: Final = "one user (development)"
 """The isolation between services under ``keystead up``. This string is stored, and appears in JSON output."""
-PER_SERVICE_ISOLATION: Final = "one user for each role"
+SEPARATE_UNIX_USERS_MODE: Final = "one user for each role"
 """The isolation between services under systemd or in containers. Also stored, and in JSON output."""
 DOMAIN_MEMBERSHIP_HEALTH_COMPONENT: Final = "listed"
 """The entry in the identity service's health response that says whether the domain has authorized its key."""
@@ -38,7 +38,7 @@ class Endpoint(msgspec.Struct, frozen=True):
     region: str
     host: str = ""
     """The listen address, which can be used to reach the services from this host."""
-    isolation: str = SINGLE_USER_ISOLATION
+    isolation: str = SHARED_UNIX_USER_MODE
     storage: str = ""
     """URL of the storage service; empty if there is none."""
     identity: str = ""
@@ -59,7 +59,9 @@ def write_endpoint(data: Path, endpoint: Endpoint) -> None:
 
 def is_production_directory(data: Path) -> bool:
     """Return whether systemd or a container runtime runs the services of a data directory."""
-    return (data / RUN_DIRECTORY / _ENDPOINT_FILE).exists() and read_endpoint(data).isolation == PER_SERVICE_ISOLATION
+    return (data / RUN_DIRECTORY / _ENDPOINT_FILE).exists() and read_endpoint(
+        data
+    ).isolation == SEPARATE_UNIX_USERS_MODE
 
 
 def reject_production_directory(data: Path) -> None:
@@ -93,26 +95,27 @@ def read_credentials(data: Path) -> RootCredentials | None:
 
 def should_store_credentials(data: Path) -> bool:
     """Return whether the root user's access key should be saved in ``data``. Only ``keystead up`` saves that key."""
-    return (data / CREDENTIALS_FILE).exists() or is_managed_by_up_command(data)
+    return (data / CREDENTIALS_FILE).exists() or is_development_data_directory(data)
 
 
 def format_identity_service_enrollment_hint(data: Path) -> str:
     """Return a hint with the command that requests approval for the identity service's signing key."""
-    key = data / f"{locate_operator_key(IDENTITY)}.pub"
+    key = data / f"{locate_operator_key(IDENTITY_SERVICE)}.pub"
     return (
-        f"have a quorum add its key: keystead domain request --data {shlex.quote(str(data))} add-operator {IDENTITY} "
+        f"have a quorum add its key: keystead domain request --data {shlex.quote(str(data))} "
+        f"add-operator {IDENTITY_SERVICE} "
         f"{shlex.quote(str(key))} --permission identify; see docs/how-to/identity-service.md"
     )
 
 
-def is_managed_by_up_command(data: Path) -> bool:
+def is_development_data_directory(data: Path) -> bool:
     """Return whether a data directory is run by ``keystead up`` rather than by a service manager.
 
     Returns False if the endpoint file is unreadable: under a service manager, the services' Unix users cannot read it.
     """
     return (
         os.access(data / RUN_DIRECTORY / _ENDPOINT_FILE, os.R_OK)
-        and read_endpoint(data).isolation == SINGLE_USER_ISOLATION
+        and read_endpoint(data).isolation == SHARED_UNIX_USER_MODE
     )
 
 
@@ -123,9 +126,8 @@ def suggest_new_access_key(data: Path) -> str:
 
 def format_principal_command(arguments: str, data: Path) -> str:
     """Return a ``keystead principal`` command line that runs as the authentication service's user."""
-    return (
-        f"{format_runuser_prefix(data / AUTHENTICATION)}keystead principal {arguments} --data {shlex.quote(str(data))}"
-    )
+    runuser = format_runuser_prefix(data / AUTHENTICATION_SERVICE)
+    return f"{runuser}keystead principal {arguments} --data {shlex.quote(str(data))}"
 
 
 def build_client_environment(data: Path) -> dict[str, str]:

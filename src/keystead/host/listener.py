@@ -99,7 +99,7 @@ class ReloadableCertificate:
     def __init__(self, certificate: str, key: str) -> None:
         """Load both files; raises OperatorError."""
         self._files = (certificate, key)
-        self._file_versions = _read_file_versions(self._files)
+        self._file_versions = _stat_certificate_files(self._files)
         self.context = load_tls_context(*self._files)
         """The context for the server. Its SNI callback switches each new connection to the newest certificate."""
         self._chain = Path(certificate).read_bytes()
@@ -111,7 +111,7 @@ class ReloadableCertificate:
 
         Raises OperatorError if they are unusable; the previous certificate then stays in use.
         """
-        versions = _read_file_versions(self._files)
+        versions = _stat_certificate_files(self._files)
         if versions == self._file_versions:
             return False
         self._newest_context = load_tls_context(*self._files)
@@ -139,7 +139,7 @@ def load_certificate(certificate: str | None, key: str | None) -> ReloadableCert
     return ReloadableCertificate(certificate, key)
 
 
-def _read_file_versions(files: Sequence[str]) -> list[tuple[int, int, int]]:
+def _stat_certificate_files(files: Sequence[str]) -> list[tuple[int, int, int]]:
     """Return a value that changes when the files are replaced or modified, or when links point elsewhere."""
     try:
         statuses = [Path(file).stat() for file in files]

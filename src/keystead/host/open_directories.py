@@ -13,7 +13,7 @@ from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
 from keystead.errors import ForbiddenError
-from keystead.host.safe_paths import WRITE_NEW_FLAGS, resolve_safely
+from keystead.host.safe_paths import EXCLUSIVE_CREATE_FLAGS, resolve_safely
 from keystead.host.system import HostDisk
 
 
@@ -55,7 +55,7 @@ def _open_without_following(name: Path | str, parent: int | None = None) -> Iter
         os.close(descriptor)
 
 
-def move_into(directory: int, source: Path, name: str) -> None:
+def move_file_into_directory(directory: int, source: Path, name: str) -> None:
     """Move one of this user's files into an open directory, even across file systems, replacing any existing file."""
     try:
         os.rename(source, name, dst_dir_fd=directory)
@@ -71,7 +71,7 @@ def write_owner_only_file(directory: int, name: str, content: bytes) -> None:
     temporary_name, owner = f".keystead-{name}.new", os.fstat(directory)
     with suppress(FileNotFoundError):
         os.unlink(temporary_name, dir_fd=directory)
-    with os.fdopen(os.open(temporary_name, WRITE_NEW_FLAGS, 0o600, dir_fd=directory), "wb") as file:
+    with os.fdopen(os.open(temporary_name, EXCLUSIVE_CREATE_FLAGS, 0o600, dir_fd=directory), "wb") as file:
         if owner.st_uid != os.geteuid():
             os.fchown(file.fileno(), owner.st_uid, owner.st_gid)
         file.write(content)
@@ -96,7 +96,7 @@ def _copy_into_directory(directory: int, source: Path, name: str) -> None:
         os.unlink(temporary_name, dir_fd=directory)
     with (
         source.open("rb") as reading,
-        os.fdopen(os.open(temporary_name, WRITE_NEW_FLAGS, 0o600, dir_fd=directory), "wb") as writing,
+        os.fdopen(os.open(temporary_name, EXCLUSIVE_CREATE_FLAGS, 0o600, dir_fd=directory), "wb") as writing,
     ):
         shutil.copyfileobj(reading, writing)
         os.fchown(writing.fileno(), status.st_uid, status.st_gid)

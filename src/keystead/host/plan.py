@@ -9,7 +9,7 @@ from keystead.host.config.schema import HardwareSecurityModule
 from keystead.host.config.service_table import HostSettings
 from keystead.host.data_directory import RegionDirectory, list_region_directories
 from keystead.host.listener import format_url
-from keystead.host.weed import SeaweedFsBuild
+from keystead.host.seaweedfs_executable import SeaweedFsBuild
 
 
 class ProcessSpec(msgspec.Struct, frozen=True, kw_only=True):
@@ -112,7 +112,7 @@ class StartupPlan(HostSettings, frozen=True, kw_only=True):
         return "" if self.storage is None else format_url(self.known_as, self.storage.port, self.tls_cert)
 
     @property
-    def identity_endpoint(self) -> str:
+    def identity_service_url(self) -> str:
         """The URL of the identity service; empty if there is none."""
         return "" if self.identity is None else format_url(self.known_as, self.identity.port, self.tls_cert)
 
@@ -121,11 +121,11 @@ class StartupPlan(HostSettings, frozen=True, kw_only=True):
         """The directory of each region."""
         return list_region_directories(self.regions)
 
-    def to_argument(self) -> str:
+    def to_json(self) -> str:
         """Serialize the plan as a command-line argument."""
         return msgspec.json.encode(self, enc_hook=str).decode()  # paths
 
     @classmethod
-    def from_argument(cls, argument: str) -> "StartupPlan":
+    def from_json(cls, argument: str) -> "StartupPlan":
         """Parse a plan from a command-line argument."""
         return msgspec.json.decode(argument, type=cls, dec_hook=lambda kind, value: kind(value))

@@ -18,7 +18,7 @@ import msgspec
 from keystead.errors import ForbiddenError, NotFoundError
 
 _READ_FLAGS: Final = os.O_RDONLY | os.O_CLOEXEC | os.O_NONBLOCK  # does not block on a named pipe
-WRITE_NEW_FLAGS: Final = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC
+EXCLUSIVE_CREATE_FLAGS: Final = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC
 """Flags that create a new file, and never follow a symbolic link."""
 _MAX_SYMLINKS: Final = 40
 """The same limit as the kernel's."""
@@ -117,7 +117,7 @@ def resolve_safely(directory: Path) -> ResolvedPath:
                 if problem := trusted.explain_why_unsafe(status):
                     return ResolvedPath(real, problem, tuple(reversed(names)))
                 continue
-            _require_own_link(real / name, status)
+            _require_trusted_symlink_owner(real / name, status)
             target, links = (real / name).readlink(), links + 1
             if links > _MAX_SYMLINKS:
                 raise OSError(errno.ELOOP, os.strerror(errno.ELOOP))
@@ -134,10 +134,10 @@ def require_trusted_link(path: Path) -> None:
     Such a link could trick a command that runs as root into using a file that only root may access.
     """
     if path.is_symlink():
-        _require_own_link(path, path.lstat())
+        _require_trusted_symlink_owner(path, path.lstat())
 
 
-def _require_own_link(path: Path, link: os.stat_result) -> None:
+def _require_trusted_symlink_owner(path: Path, link: os.stat_result) -> None:
     if link.st_uid not in TrustedOwners.for_current_user().users:
         raise ForbiddenError(
             f"{path} is a symbolic link that another user made", "remove it, or replace it with its target"
@@ -157,7 +157,7 @@ def read_regular_file(path: Path, directory: int | None = None) -> bytes:
         status = os.stat(name, dir_fd=directory, follow_symlinks=False)
         if not stat.S_ISLNK(status.st_mode):
             raise
-        _require_own_link(path, status)
+        _require_trusted_symlink_owner(path, status)
         descriptor = os.open(name, _READ_FLAGS, dir_fd=directory)
     return _read_and_close(descriptor, path)
 
@@ -180,7 +180,7 @@ def _read_and_close(descriptor: int, path: Path) -> bytes:
 
 def write_new_file(path: Path, content: bytes, mode: int = 0o600) -> None:
     """Write a new file, completely or not at all; raises OSError if the path exists, even as a link."""
-    descriptor = os.open(path, WRITE_NEW_FLAGS, mode)
+    descriptor = os.open(path, EXCLUSIVE_CREATE_FLAGS, mode)
     try:
         with os.fdopen(descriptor, "wb") as file:
             file.write(content)

@@ -19,21 +19,21 @@ from keystead.host.system import HostDisk
 
 DEFAULT_MODULES: Final = ("module-1", "module-2")
 """The modules of a data directory that has no module list file."""
-MODULE: Final = "module"
-COORDINATOR: Final = "coordinator"
-AUTHENTICATION: Final = "authentication"
-CRYPTOGRAPHY: Final = "cryptography"
-KEY_STORES: Final = "keystores"
-LINK: Final = "link"
-AUDIT: Final = "audit"
-EVENTS: Final = "events"
-METRICS: Final = "metrics"
-STORAGE: Final = "storage"
-IDENTITY: Final = "identity"
-KMIP: Final = "kmip"
-FETCHER: Final = "fetcher"
-DATABASE: Final = "database"
-DEVICE: Final = "device"
+SECURITY_MODULE: Final = "module"
+COORDINATOR_SERVICE: Final = "coordinator"
+AUTHENTICATION_SERVICE: Final = "authentication"
+FRONT_END_SERVICE: Final = "cryptography"
+KEY_STORE_SERVICE: Final = "keystores"
+HOST_LINK_SERVICE: Final = "link"
+AUDIT_ARCHIVER_SERVICE: Final = "audit"
+EVENT_READER_SERVICE: Final = "events"
+METRICS_SERVICE: Final = "metrics"
+STORAGE_SERVICE: Final = "storage"
+IDENTITY_SERVICE: Final = "identity"
+KMIP_SERVICE: Final = "kmip"
+JWKS_FETCHER_SERVICE: Final = "fetcher"
+DATABASE_AGENT_SERVICE: Final = "database"
+HSM_SERVICE_PREFIX: Final = "device"
 """Prefix of the names of device services, which end with the number of their module."""
 HSM_CONFIG_FILE: Final = "device.toml"
 """File in a module's directory that names its hardware security module."""
@@ -71,7 +71,7 @@ def format_regional_address(location: RegionDirectory, name: str) -> str:
     return f"unix:{location.directory / RUN_DIRECTORY / name}.sock"
 
 
-def locate_link_service_key(host: str) -> Path:
+def locate_key_of_other_host(host: str) -> Path:
     """Return the path of the operator key that was generated for another host's link service."""
     return Path("hosts") / host / OPERATOR_KEY_FILE
 
@@ -83,7 +83,7 @@ def locate_pinned_domain_id_file(module: str) -> Path:
 
 def format_device_service_name(module: str) -> str:
     """Return the name of the device service, which accesses an HSM on behalf of this security module."""
-    return f"{DEVICE}-{module.rpartition('-')[2]}"
+    return f"{HSM_SERVICE_PREFIX}-{module.rpartition('-')[2]}"
 
 
 def read_hsm_configuration(file: Path) -> schema.HardwareSecurityModule:

@@ -19,7 +19,7 @@ from typing import Final
 _FS_IOC_GETFLAGS: Final = 0x80086601
 _FS_IOC_SETFLAGS: Final = 0x40086602
 _FS_SYNC_FL: Final = 0x8
-_FLAGS_STRUCT: Final = struct.Struct("i4x")
+_INODE_FLAGS_STRUCT: Final = struct.Struct("i4x")
 _UNSUPPORTED_ERRORS: Final = (errno.ENOTTY, errno.EOPNOTSUPP, errno.EINVAL)
 
 
@@ -48,20 +48,20 @@ def is_synchronous(directory: Path) -> bool:
 def _set_attribute(descriptor: int) -> None:
     flags = _read_flags(descriptor)
     if not flags & _FS_SYNC_FL:
-        with _ignore_unsupported():
-            ioctl(descriptor, _FS_IOC_SETFLAGS, _FLAGS_STRUCT.pack(flags | _FS_SYNC_FL))
+        with _ignore_not_supported_errors():
+            ioctl(descriptor, _FS_IOC_SETFLAGS, _INODE_FLAGS_STRUCT.pack(flags | _FS_SYNC_FL))
             os.fsync(descriptor)  # what was written without the attribute may still be only in memory
 
 
 def _read_flags(descriptor: int) -> int:
     flags: int = 0
-    with _ignore_unsupported():
-        (flags,) = _FLAGS_STRUCT.unpack(ioctl(descriptor, _FS_IOC_GETFLAGS, bytes(_FLAGS_STRUCT.size)))
+    with _ignore_not_supported_errors():
+        (flags,) = _INODE_FLAGS_STRUCT.unpack(ioctl(descriptor, _FS_IOC_GETFLAGS, bytes(_INODE_FLAGS_STRUCT.size)))
     return flags
 
 
 @contextmanager
-def _ignore_unsupported() -> Iterator[None]:
+def _ignore_not_supported_errors() -> Iterator[None]:
     try:
         yield
     except OSError as error:

@@ -8,10 +8,10 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
-from keystead.core.failpoints import DurableStep, durable
+from keystead.core.failpoints import DurableWriteKind, mark_durable_write
 from keystead.core.ports import FileUnchanged, LogDiskUsage
 from keystead.errors import NotWrittenDown, OperatorError
-from keystead.host.safe_paths import WRITE_NEW_FLAGS, read_shared_file, require_trusted_link
+from keystead.host.safe_paths import EXCLUSIVE_CREATE_FLAGS, read_shared_file, require_trusted_link
 
 _SCHEDSTAT_FILE: Final = Path("/proc/self/schedstat")
 _FILE_MODE: Final = 0o600
@@ -50,7 +50,7 @@ class HostClock:
         return time.thread_time()
 
 
-def read_cpu_demand_seconds() -> float:
+def read_cpu_run_and_wait_seconds() -> float:
     """Return how long the main thread has run on a CPU, or waited for one, in total.
 
     This shows whether it has more work than it can handle, even under a CPU quota (proc(5), ``schedstat``).
@@ -118,7 +118,7 @@ class HostDisk:
             with suppress(OSError):
                 temporary.unlink()  # frees space on a full disk
             raise FileUnchanged(*error.args) from error
-        with durable(DurableStep.FILE_REPLACEMENT):
+        with mark_durable_write(DurableWriteKind.FILE_REPLACEMENT):
             temporary.rename(self._directory / name)
             fsync_directory(self._directory)
 
@@ -130,7 +130,7 @@ class HostDisk:
     def _write_temporary_file(self, path: Path, content: bytes) -> None:
         with suppress(FileNotFoundError):
             path.unlink()  # left by a killed process, or placed by another user
-        with os.fdopen(os.open(path, WRITE_NEW_FLAGS, _FILE_MODE), "wb") as file:
+        with os.fdopen(os.open(path, EXCLUSIVE_CREATE_FLAGS, _FILE_MODE), "wb") as file:
             os.fchmod(file.fileno(), self._mode)
             for start in range(0, len(content) or 1, _MAX_UNSYNCED_BYTES):
                 file.write(memoryview(content)[start : start + _MAX_UNSYNCED_BYTES])
@@ -144,7 +144,7 @@ class HostDisk:
         with suppress(FileNotFoundError), path.open("r+b", buffering=0) as file:
             file.write(bytes(path.stat().st_size))
             os.fsync(file.fileno())
-        with durable(DurableStep.FILE_REMOVAL):
+        with mark_durable_write(DurableWriteKind.FILE_REMOVAL):
             path.unlink(missing_ok=True)
             fsync_directory(self._directory)
 
@@ -221,15 +221,15 @@ class HostLog:
         end = self._end + len(content)
         try:  # not ``_translate_disk_errors``: this runs for every frame, and a generator is slow
             if end > self._allocated:
-                self._write_at(bytes(end - self._allocated + _PREALLOCATION_BYTES), self._allocated)
+                self._write_at_offset(bytes(end - self._allocated + _PREALLOCATION_BYTES), self._allocated)
                 self._allocated = end + _PREALLOCATION_BYTES
                 self._record_size(self._number, self._allocated)
-            self._write_at(content, self._end)
+            self._write_at_offset(content, self._end)
         except OSError as error:
-            raise _build_not_written_error(error) from None
+            raise _build_audit_write_error(error) from None
         self._end = end
 
-    def resume_at(self, number: int, end: int) -> None:
+    def resume_at_offset(self, number: int, end: int) -> None:
         """Continue appending to the newest file at offset ``end``, whichever process created it."""
         with _translate_disk_errors():
             if number != self._number or self._file < 0:
@@ -283,7 +283,7 @@ class HostLog:
     def _forget_file(self, number: int) -> None:
         self._total -= self._sizes.pop(number, 0)
 
-    def _write_at(self, content: bytes, offset: int) -> None:
+    def _write_at_offset(self, content: bytes, offset: int) -> None:
         rest = memoryview(content)
         while rest:
             written = os.pwrite(self._file, rest, offset)
@@ -305,8 +305,8 @@ def _translate_disk_errors() -> Iterator[None]:
     try:
         yield
     except OSError as error:
-        raise _build_not_written_error(error) from None
+        raise _build_audit_write_error(error) from None
 
 
-def _build_not_written_error(error: OSError) -> NotWrittenDown:
+def _build_audit_write_error(error: OSError) -> NotWrittenDown:
     return NotWrittenDown(f"cannot write the audit trail to disk: {error.strerror}")

@@ -20,7 +20,7 @@ def is_tracing_enabled(environment: Mapping[str, str]) -> bool:
     return not is_disabled and (exporter == "otlp" or any(environment.get(name) for name in _ENDPOINT_VARIABLES))
 
 
-def check_packages(environment: Mapping[str, str]) -> str:
+def check_tracing_packages_installed(environment: Mapping[str, str]) -> str:
     """Return a warning if tracing is enabled but its packages are missing; otherwise an empty string."""
     return describe_missing_packages() if is_tracing_enabled(environment) and not _is_installed() else ""
 

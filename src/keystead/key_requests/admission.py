@@ -13,7 +13,7 @@ from keystead.core.protocols.authentication import AuthenticatedRequest
 from keystead.core.protocols.aws_json.decoding import decode_request
 from keystead.core.protocols.aws_json.model import Shape
 from keystead.core.protocols.proof import read_unverified_claims
-from keystead.key_requests.ports import QuotaKey, RequestCounts
+from keystead.key_requests.ports import QuotaKey, RequestRateLimiter
 
 
 class AdmittedRequest(msgspec.Struct, frozen=True, gc=False):
@@ -32,14 +32,14 @@ class AdmittedRequest(msgspec.Struct, frozen=True, gc=False):
     """For a cross-region request, the message from the other region's modules; empty until they have responded."""
 
 
-class LocalRequestCounts(RequestCounts):
+class InProcessRateLimiter(RequestRateLimiter):
     """Request counts of a single process that shares its quotas with no other process."""
 
     def __init__(self) -> None:
         """Start with no requests counted."""
         self._quota_states: dict[QuotaKey, float] = {}
 
-    def try_consume(self, quota_key: QuotaKey, now: float, rate: float) -> bool:
+    def try_consume_quota(self, quota_key: QuotaKey, now: float, rate: float) -> bool:
         """Count a request, or return False without counting it if that would exceed ``rate``."""
         due = spend_quota(self._quota_states.get(quota_key, 0.0), now, rate)
         if due is None:
@@ -52,12 +52,12 @@ class AdmissionController:
     """Enforces the request quotas of each account and region. Owned by one event loop."""
 
     def __init__(
-        self, clock: Clock, rates: Mapping[str, float] = REQUEST_QUOTAS, counts: RequestCounts | None = None
+        self, clock: Clock, rates: Mapping[str, float] = REQUEST_QUOTAS, counts: RequestRateLimiter | None = None
     ) -> None:
         """``rates`` maps each quota to requests per second. Pass ``counts`` to share quotas with other processes."""
         self._clock = clock
         self._rates = rates
-        self._counts = LocalRequestCounts() if counts is None else counts
+        self._counts = InProcessRateLimiter() if counts is None else counts
 
     def admit(
         self, operation: Operation, body: bytes, authenticated: AuthenticatedRequest, digest: bytes = b""
@@ -76,7 +76,7 @@ class AdmissionController:
             raise build_throttling_error()
         return AdmittedRequest(operation, body, request, authenticated, digest)
 
-    def admit_change(self, admitted: AdmittedRequest, change: KeyTransaction) -> bool:
+    def check_quota_for_created_keys(self, admitted: AdmittedRequest, change: KeyTransaction) -> bool:
         """Return whether the quotas allow this change now.
 
         If any operation other than CreateKey or a KMIP operation creates a key, that is counted against the CreateKey
@@ -89,4 +89,4 @@ class AdmissionController:
     def _consume_quota(self, authenticated: AuthenticatedRequest, quota: str, size: int = 1) -> bool:
         """Use up ``size`` units of a quota and return True, or use none and return False if too few are left."""
         quota_key = (authenticated.account, authenticated.region, quota)
-        return self._counts.try_consume(quota_key, self._clock.monotonic(), self._rates[quota] / size)
+        return self._counts.try_consume_quota(quota_key, self._clock.monotonic(), self._rates[quota] / size)

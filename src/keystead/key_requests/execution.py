@@ -21,8 +21,8 @@ from keystead.core.protocols.aws_json.rendering import INTERNAL_ERROR_STATUS, ge
 from keystead.core.protocols.module_session import work
 from keystead.core.protocols.module_session.work import (
     BATCH_UNFINISHED_CODE,
-    NOT_READY_CODE,
-    UNCONFIRMED_MATERIAL_CODE,
+    NOT_READY_ERROR_CODE,
+    UNCONFIRMED_MATERIAL_ERROR_CODE,
     WorkItem,
     WorkItemResult,
     resume_batch,
@@ -36,9 +36,9 @@ from keystead.transport.replies import ensure_task
 
 MAX_WRITE_ATTEMPTS: Final = 8
 """Attempts to make a change that keeps conflicting with concurrent changes to the same key."""
-_NOT_READY_INITIAL_DELAY_SECONDS: Final = 0.05
-_NOT_READY_MAX_DELAY_SECONDS: Final = 0.4
-_MAX_NOT_READY_RETRIES: Final = 52
+_INITIAL_RETRY_DELAY_SECONDS: Final = 0.05
+_MAX_RETRY_DELAY_SECONDS: Final = 0.4
+_MAX_RETRIES_WHILE_MODULE_IS_BUSY: Final = 52
 """Retries while a module prepares something, such as an RSA key.
 
 After 20 seconds in total, the request is throttled. The proof of its authentication stays valid for longer than that.
@@ -70,16 +70,18 @@ class KeyStoreRelay:
 
         self.submit = modules.submit
         """Sends a request to a module, and returns the outcome. See also ``relay_requests_to_key_store``."""
-        self.announce = modules.announce
+        self.broadcast_committed_metadata = modules.broadcast_committed_metadata
 
-    async def relay_until_done(self, item: WorkItem, voucher: bytes, outcome: WorkItemResult) -> WorkItemResult:
+    async def relay_requests_to_key_store(
+        self, item: WorkItem, voucher: bytes, outcome: WorkItemResult
+    ) -> WorkItemResult:
         """Send the module's requests to the key store, resubmit ``item`` with each response, and return the outcome.
 
         Raises PeerUnavailable.
         """
         await ensure_task()
         while outcome.key_store_request:
-            if len(item.key_store_responses) == work.MAX_KEY_STORE_REQUESTS:
+            if len(item.key_store_responses) == work.MAX_KEY_STORE_CALLS_PER_REQUEST:
                 raise errors.PeerUnavailable(
                     "a security module made too many custom key store requests for one client request"
                 )
@@ -139,7 +141,7 @@ class RequestExecutor:
         self._overdue_writes: set[asyncio.Task[None]] = set()
         """Writes of last-use times that timed out and are still running. No new one starts until they finish."""
 
-    def wrap_dependencies(self, wrap: Callable[[Any], Any]) -> "RequestExecutor":
+    def copy_with_decorated_dependencies(self, wrap: Callable[[Any], Any]) -> "RequestExecutor":
         """Return a copy of this executor in which the function ``wrap`` has been applied to three dependencies.
 
         They are the objects that load key records, call the security modules and write to the database. The copy shares
@@ -176,13 +178,13 @@ class RequestExecutor:
             if located is None:
                 await ensure_task()
                 located = await self._records.locate(admitted)
-            item = _build_item_for_remaining_entries(located, done)
+            item = _skip_completed_part_of_batch(located, done)
             outcome = await self._modules.submit(item, voucher, admitted.digest)
-            if outcome.code == NOT_READY_CODE:
+            if outcome.code == NOT_READY_ERROR_CODE:
                 await ensure_task()
                 located, outcome = await self._retry_until_ready(admitted, done)
             if outcome.key_store_request:
-                outcome = await self._modules.relay_until_done(located.item, voucher, outcome)
+                outcome = await self._modules.relay_requests_to_key_store(located.item, voucher, outcome)
             if outcome.change is None:
                 is_done = _is_outcome_final(outcome, located) and (
                     not _reports_change_as_done(admitted.operation, outcome)
@@ -195,7 +197,9 @@ class RequestExecutor:
                 return await self._finish_batch(admitted, outcome) if is_first else ExecutedRequest(outcome)
             if outcome.change is not None:
                 await self._back_off(attempt)
-            located = await self._confirm_material(admitted) if outcome.code == UNCONFIRMED_MATERIAL_CODE else None
+            located = (
+                await self._confirm_material(admitted) if outcome.code == UNCONFIRMED_MATERIAL_ERROR_CODE else None
+            )
         raise errors.ServiceError(
             "ThrottlingException", "Too many concurrent requests are changing this key or creating keys."
         )
@@ -209,7 +213,7 @@ class RequestExecutor:
         """Read the request's keys again once they are durable, and report that to the modules."""
         await ensure_task()
         located = await self._records.locate(admitted, durable=True)
-        self._modules.announce([key.head for key in located.item.keys])
+        self._modules.broadcast_committed_metadata([key.head for key in located.item.keys])
         return located
 
     async def _finish_batch(self, admitted: AdmittedRequest, outcome: WorkItemResult) -> ExecutedRequest:
@@ -236,14 +240,14 @@ class RequestExecutor:
             raise build_throttling_error()
         self._waiting[account] += 1
         try:
-            backoff = Backoff(_NOT_READY_INITIAL_DELAY_SECONDS, _NOT_READY_MAX_DELAY_SECONDS)
-            for _ in range(_MAX_NOT_READY_RETRIES):
+            backoff = Backoff(_INITIAL_RETRY_DELAY_SECONDS, _MAX_RETRY_DELAY_SECONDS)
+            for _ in range(_MAX_RETRIES_WHILE_MODULE_IS_BUSY):
                 await asyncio.sleep(backoff.next_delay())
                 located = await self._records.locate(admitted)
                 outcome = await self._modules.submit(
-                    _build_item_for_remaining_entries(located, done), admitted.authenticated.voucher
+                    _skip_completed_part_of_batch(located, done), admitted.authenticated.voucher
                 )
-                if outcome.code != NOT_READY_CODE:
+                if outcome.code != NOT_READY_ERROR_CODE:
                     return located, outcome
             raise build_throttling_error()
         finally:
@@ -260,7 +264,7 @@ class RequestExecutor:
         if admitted.operation.mutates:
             # If the CreateKey quota is exceeded, retry the request: by then another request may have created the key
             # that it needs.
-            is_admitted = self._admission.admit_change(admitted, change)
+            is_admitted = self._admission.check_quota_for_created_keys(admitted, change)
             return is_admitted and await self._write_change(change, admitted.operation)
         if self._cache.standbys is None:
             await self._write_last_use(change)
@@ -282,7 +286,7 @@ class RequestExecutor:
         """Write a key's last-use time. A failure is ignored, because the key's next use will update the time."""
         try:
             await self._writer.apply(change)
-            self._modules.announce([key.head for key in change.keys])
+            self._modules.broadcast_committed_metadata([key.head for key in change.keys])
         except errors.RepositoryError:
             pass
         finally:
@@ -306,17 +310,17 @@ class RequestExecutor:
             ) from None
         finally:
             self._cache.invalidate(change)
-        self._modules.announce([key.head for key in change.keys])
+        self._modules.broadcast_committed_metadata([key.head for key in change.keys])
         if self._on_written is not None:
             await self._on_written(change)
         return True
 
     async def _back_off(self, attempt: int) -> None:
         """Wait for a random time that grows with each attempt, so that colliding requests do not collide again."""
-        await asyncio.sleep(_CONFLICT_DELAY_STEP_SECONDS * (attempt + 1) * self._randomness.token(1)[0] / 256)
+        await asyncio.sleep(_CONFLICT_DELAY_STEP_SECONDS * (attempt + 1) * self._randomness.generate_bytes(1)[0] / 256)
 
 
-def _build_item_for_remaining_entries(located: RequestWithKeyRecords, done: int) -> WorkItem:
+def _skip_completed_part_of_batch(located: RequestWithKeyRecords, done: int) -> WorkItem:
     """Return the request to send to a module, without the first ``done`` entries if it is a batch."""
     return resume_batch(located.item, done) if done else located.item
 

@@ -11,10 +11,10 @@ from keystead.core.operations import lookup as lookups
 from keystead.core.operations.lookup import (
     KeyLookup,
     KeysPage,
+    KeysThatMustExist,
+    KeysToLoadIfPresent,
+    KeyToLoadIfPresent,
     Lookup,
-    OptionalKeyLookup,
-    OptionalKeysLookup,
-    RequiredKeysLookup,
     SearchPage,
 )
 from keystead.core.operations.references import AliasReference, KeyIdReference, KeyReference
@@ -24,11 +24,11 @@ from keystead.identifiers import KeyId
 from keystead.key_requests.admission import AdmittedRequest
 from keystead.key_requests.records_cache import RecordsCache
 
-_SEARCH_PAGE_SIZE: Final = 1_000
+_KEY_SEARCH_PAGE_SIZE: Final = 1_000
 """Records that a search reads per query, so that other requests can run in between."""
-_MAX_SEARCH_PAGES: Final = 20
+_MAX_PAGES_PER_KEY_SEARCH: Final = 20
 """Queries that one search request may make."""
-_MAX_SEARCH_RESULT_BYTES: Final = 4 * 1024 * 1024
+_MAX_KEY_SEARCH_RESULT_BYTES: Final = 4 * 1024 * 1024
 """A search stops once its matching records exceed this size, because they must fit into one message to a module."""
 
 
@@ -53,8 +53,8 @@ class RecordLocator:
 
         Returns None on a cache miss. Raises ServiceError if a key identifier is malformed.
         """
-        lookup = _plan_lookup(admitted)
-        if not isinstance(lookup, RequiredKeysLookup | OptionalKeysLookup) or getattr(
+        lookup = _identify_keys_to_load(admitted)
+        if not isinstance(lookup, KeysThatMustExist | KeysToLoadIfPresent) or getattr(
             admitted.request, "grant_tokens", None
         ):
             return None  # a grant token refers to a grant that the cached record may lack
@@ -68,7 +68,7 @@ class RecordLocator:
             if record is None or not key_lookup.is_satisfied_by(record):
                 return None
             keys.append(key_lookup.trim_record(record))
-        return _build_located_request(admitted, tuple(keys), (), fresh=not keys)
+        return _attach_key_records_to_request(admitted, tuple(keys), (), fresh=not keys)
 
     async def locate(self, admitted: AdmittedRequest, *, durable: bool = False) -> RequestWithKeyRecords:
         """Return the request with records freshly read from the repository.
@@ -80,24 +80,26 @@ class RecordLocator:
             RepositoryUnavailable: the repository cannot be read.
             RecordError: the stored record is damaged.
         """
-        lookup = _plan_lookup(admitted)
-        if isinstance(lookup, OptionalKeysLookup):
+        lookup = _identify_keys_to_load(admitted)
+        if isinstance(lookup, KeysToLoadIfPresent):
             found = await asyncio.gather(
                 *[self._read_record(admitted, key_lookup, durable=durable) for key_lookup in lookup.lookups]
             )
-            return _build_located_request(
+            return _attach_key_records_to_request(
                 admitted, tuple([record for record in found if record is not None]), (), fresh=True
             )
-        if not isinstance(lookup, RequiredKeysLookup):
-            return _build_located_request(
+        if not isinstance(lookup, KeysThatMustExist):
+            return _attach_key_records_to_request(
                 admitted, *await self._read_page(lookup, admitted.authenticated.proof, durable=durable), fresh=True
             )
-        in_order = lookup.list_callers_keys_first(admitted.authenticated.account)
+        in_order = lookup.sort_by_ownership(admitted.authenticated.account)
         records = {
             index: await self._require_record(admitted, index, key_lookup, durable=durable)
             for index, key_lookup in in_order
         }
-        return _build_located_request(admitted, tuple([records[index] for index in sorted(records)]), (), fresh=True)
+        return _attach_key_records_to_request(
+            admitted, tuple([records[index] for index in sorted(records)]), (), fresh=True
+        )
 
     async def _require_record(
         self, admitted: AdmittedRequest, index: int, key_lookup: KeyLookup, *, durable: bool
@@ -131,7 +133,7 @@ class RecordLocator:
 
     async def _read_page(
         self,
-        page: OptionalKeyLookup | KeysPage | SearchPage | lookups.AliasesPage | lookups.RetirableGrantsPage,
+        page: KeyToLoadIfPresent | KeysPage | SearchPage | lookups.AliasesPage | lookups.RetirableGrantsPage,
         proof: bytes,
         *,
         durable: bool,
@@ -139,7 +141,7 @@ class RecordLocator:
         """Read a page plus one extra record, so that the module can tell whether another page follows."""
         reader = self._reader
         match page:
-            case OptionalKeyLookup(reference):
+            case KeyToLoadIfPresent(reference):
                 key_id = await self._resolve_key_id(reference)
                 read = self._cache.read_durable_record if durable else reader.get_record
                 record = None if key_id is None else await read(key_id, _get_owner(reference))
@@ -170,18 +172,18 @@ async def search_keys(reader: KeyReader, page: SearchPage) -> tuple[tuple[KeyRec
     """
     found: list[KeyRecord] = []
     size, last_key_id = 0, page.after
-    for _ in range(_MAX_SEARCH_PAGES):
+    for _ in range(_MAX_PAGES_PER_KEY_SEARCH):
         candidates = await reader.list_keys_with_aliases_and_tags(
-            page.account, page.region, last_key_id, _SEARCH_PAGE_SIZE
+            page.account, page.region, last_key_id, _KEY_SEARCH_PAGE_SIZE
         )
         for key_id, record in candidates:
             last_key_id = key_id
-            if page.may_match(key_id, record):
+            if page.may_contain_search_words(key_id, record):
                 found.append(record)
                 size += len(record.head) + sum(map(len, record.attachments.values()))
-            if len(found) > page.limit or size > _MAX_SEARCH_RESULT_BYTES:
+            if len(found) > page.limit or size > _MAX_KEY_SEARCH_RESULT_BYTES:
                 return tuple(found), (last_key_id,)
-        if len(candidates) < _SEARCH_PAGE_SIZE:
+        if len(candidates) < _KEY_SEARCH_PAGE_SIZE:
             return tuple(found), ()
     return tuple(found), (last_key_id,)
 
@@ -195,12 +197,12 @@ def _get_owner(reference: KeyReference) -> KeyOwner | None:
     return (reference.account, reference.region) if isinstance(reference, KeyIdReference) else None
 
 
-def _plan_lookup(admitted: AdmittedRequest) -> Lookup:
+def _identify_keys_to_load(admitted: AdmittedRequest) -> Lookup:
     authenticated = admitted.authenticated
     return admitted.operation.lookup(admitted.request, authenticated.account, authenticated.region)
 
 
-def _build_located_request(
+def _attach_key_records_to_request(
     admitted: AdmittedRequest, keys: tuple[KeyRecord, ...], names: tuple[str, ...], *, fresh: bool
 ) -> RequestWithKeyRecords:
     proof, body = admitted.authenticated.proof, admitted.body

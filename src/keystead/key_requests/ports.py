@@ -22,7 +22,7 @@ class SecurityModules(Protocol):
         computed it.
         """
 
-    def announce(self, heads: Sequence[bytes]) -> None:
+    def broadcast_committed_metadata(self, heads: Sequence[bytes]) -> None:
         """Send durably stored metadata records to all modules, which then use their material and reject older ones."""
 
 
@@ -37,10 +37,10 @@ class StandbyDatabases(Protocol):
         """Return whether ``reader`` currently reads from a standby."""
 
 
-class RequestCounts(Protocol):
+class RequestRateLimiter(Protocol):
     """Tracks each account's request rate against its quotas."""
 
-    def try_consume(self, quota_key: QuotaKey, now: float, rate: float) -> bool:
+    def try_consume_quota(self, quota_key: QuotaKey, now: float, rate: float) -> bool:
         """Count a request, or return False without counting it if that would exceed ``rate``.
 
         ``now`` is a monotonic time in seconds.

@@ -54,18 +54,18 @@ class RecordsCache:
 
     def get_cached_record(self, key_id: KeyId, owner: KeyOwner | None = None) -> KeyRecord | None:
         """Return the cached record, or None if there is none or it was read for a different owner."""
-        cached = self._records.get(key_id, self._clock.monotonic(), self._stamps.get_stamp(key_id))
+        cached = self._records.get(key_id, self._clock.monotonic(), self._stamps.get_cache_version(key_id))
         return cached[1] if cached is not None and (owner is None or owner == cached[0]) else None
 
     def get_cached_alias(self, alias: AliasReference) -> KeyId | None:
         """Return the cached target key of an alias, or None."""
-        return self._aliases.get(alias, self._clock.monotonic(), self._stamps.get_stamp(alias))
+        return self._aliases.get(alias, self._clock.monotonic(), self._stamps.get_cache_version(alias))
 
     async def read_record(
         self, key_id: KeyId, owner: KeyOwner | None = None, *, may_lag: bool = False
     ) -> KeyRecord | None:
         """Read a record from the repository, and cache it. With ``may_lag`` it may come from a standby."""
-        now, stamp = self._clock.monotonic(), self._stamps.get_stamp(key_id)
+        now, stamp = self._clock.monotonic(), self._stamps.get_cache_version(key_id)
         record = await self._choose_reader(may_lag=may_lag).get_record(key_id, owner)
         if record is not None:
             self._records.put(key_id, (owner, record), now, stamp)
@@ -98,7 +98,7 @@ class RecordsCache:
             read.exception()  # if all requests have timed out, asyncio would log that nobody retrieved it
 
     async def _read_durably(self, key_id: KeyId, owner: KeyOwner | None) -> KeyRecord | None:
-        now, stamp = self._clock.monotonic(), self._stamps.get_stamp(key_id)
+        now, stamp = self._clock.monotonic(), self._stamps.get_cache_version(key_id)
         record = await self._reader.get_durable_record(key_id, owner)
         if record is not None:
             self._records.put(key_id, (owner, record), now, stamp)
@@ -106,7 +106,7 @@ class RecordsCache:
 
     async def read_alias(self, alias: AliasReference, *, may_lag: bool = False) -> KeyId | None:
         """Read an alias's target key from the repository, and cache it. With ``may_lag`` a standby may respond."""
-        now, stamp = self._clock.monotonic(), self._stamps.get_stamp(alias)
+        now, stamp = self._clock.monotonic(), self._stamps.get_cache_version(alias)
         key_id = await self._choose_reader(may_lag=may_lag).resolve_alias(alias.account, alias.region, alias.alias)
         if key_id is not None:
             self._aliases.put(alias, key_id, now, stamp)

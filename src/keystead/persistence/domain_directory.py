@@ -11,19 +11,19 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Final
 
 from keystead.core.domain import genesis
-from keystead.core.domain.promise import get_members_that_must_promise_install, require_install_promises
+from keystead.core.domain.promise import get_members_needed_to_install_token, require_promises_to_install_domain_token
 from keystead.core.domain.state import DomainState
-from keystead.core.domain.succession import VerifiedNextToken, verify_next_token
+from keystead.core.domain.succession import VerifiedDomainToken, verify_next_domain_token
 from keystead.core.format_level import MIN_SUPPORTED_FORMAT_LEVEL
 from keystead.core.ports import Disk
 from keystead.errors import NoDomain, NotPinned, Refusal
 from keystead.identifiers import DomainId, ModuleId
 
 GENESIS_FILE: Final = "genesis"
-INSTALLING_TOKEN_FILE: Final = "installing"  # noqa: S105
+PENDING_DOMAIN_TOKEN_FILE: Final = "installing"  # noqa: S105
 """Name of the file with the token whose installation began last."""
 
-FORMAT_LEVEL_FILE: Final = "format-level"
+DATA_FORMAT_LEVEL_FILE: Final = "format-level"
 """Holds the current format level, for processes that do not use the database."""
 
 
@@ -32,27 +32,27 @@ def format_token_file_name(version: int) -> str:
     return f"token-{version:08d}"
 
 
-def format_install_promise_file_name(version: int, member: ModuleId) -> str:
+def name_file_for_promise_to_install(version: int, member: ModuleId) -> str:
     """Return the name of the file with a module's signed promise to install the domain token of this version."""
     return f"promise-{version:08d}-{member.hex()}"
 
 
-def publish_genesis(disk: Disk, encoded: bytes) -> None:
+def publish_genesis_document(disk: Disk, encoded: bytes) -> None:
     """Durably write the genesis, the document with the domain's first state."""
     disk.write(GENESIS_FILE, encoded)
 
 
-def publish_format_level(disk: Disk, level: int) -> None:
+def publish_data_format_level(disk: Disk, level: int) -> None:
     """Durably write the file that tells this host's services which data formats they may write (the format level)."""
-    _write_if_changed(disk, FORMAT_LEVEL_FILE, b"%d" % level)
+    _write_if_changed(disk, DATA_FORMAT_LEVEL_FILE, b"%d" % level)
 
 
-def read_format_level(disk: Disk) -> int:
+def read_data_format_level(disk: Disk) -> int:
     """Return the number that says which data formats services may write, from its file in the domain directory.
 
     Returns the oldest format level if the file does not exist yet.
     """
-    found = disk.read(FORMAT_LEVEL_FILE)
+    found = disk.read(DATA_FORMAT_LEVEL_FILE)
     return int(found) if found is not None and found.isdigit() else MIN_SUPPORTED_FORMAT_LEVEL
 
 
@@ -61,7 +61,7 @@ def _write_if_changed(disk: Disk, name: str, content: bytes) -> None:
         disk.write(name, content)
 
 
-class DomainDocuments:
+class DomainTokenFiles:
     """The domain tokens and related files that a coordinator writes for its host. Each change is durable on return."""
 
     def __init__(self, disk: Disk) -> None:
@@ -70,11 +70,11 @@ class DomainDocuments:
 
     def publish_pending_token(self, token: bytes) -> None:
         """Store the domain token whose installation is starting, replacing the previous one."""
-        _write_if_changed(self._disk, INSTALLING_TOKEN_FILE, token)
+        _write_if_changed(self._disk, PENDING_DOMAIN_TOKEN_FILE, token)
 
     def remove_pending_token(self) -> None:
         """Remove the file of the domain token that was being installed, after its installation was cancelled."""
-        self._disk.remove(INSTALLING_TOKEN_FILE)
+        self._disk.remove(PENDING_DOMAIN_TOKEN_FILE)
 
     def publish_installed_token(self, version: int, token: bytes, promises: Mapping[ModuleId, bytes]) -> None:
         """Write an installed domain token for this host's services to read.
@@ -82,32 +82,32 @@ class DomainDocuments:
         The modules' signed promises to install it are written first, because readers need them to verify the token.
         """
         for member, promise in promises.items():
-            _write_if_changed(self._disk, format_install_promise_file_name(version, member), promise)
+            _write_if_changed(self._disk, name_file_for_promise_to_install(version, member), promise)
         _write_if_changed(self._disk, format_token_file_name(version), token)
 
     @property
-    def installing_token(self) -> bytes | None:
+    def pending_domain_token(self) -> bytes | None:
         """The domain token that the coordinator most recently began to install on the security modules, or None.
 
         The token is still returned after its installation has finished.
         """
-        return self._disk.read(INSTALLING_TOKEN_FILE)
+        return self._disk.read(PENDING_DOMAIN_TOKEN_FILE)
 
     @property
     def format_level(self) -> int:
         """The number that determines the newest data formats that this deployment's services may write."""
-        return read_format_level(self._disk)
+        return read_data_format_level(self._disk)
 
-    def token(self, version: int) -> bytes | None:
+    def read_domain_token(self, version: int) -> bytes | None:
         """Return the domain token with this version, without verifying it; None if there is none."""
         return self._disk.read(format_token_file_name(version))
 
-    def promises(self, version: int, members: Iterable[ModuleId]) -> dict[ModuleId, bytes]:
+    def read_promises_to_install(self, version: int, members: Iterable[ModuleId]) -> dict[ModuleId, bytes]:
         """Return the stored messages in which these security modules committed to installing this domain version.
 
         The signatures are not verified.
         """
-        found = {member: self._disk.read(format_install_promise_file_name(version, member)) for member in members}
+        found = {member: self._disk.read(name_file_for_promise_to_install(version, member)) for member in members}
         return {member: promise for member, promise in found.items() if promise is not None}
 
 
@@ -155,21 +155,21 @@ class DomainDirectory:
         """The Ed25519 identity keys of the domain's security modules, by module ID."""
         return {member.id: member.ed25519 for member in self._state.members}
 
-    def iter_verified_tokens(self) -> Iterator[tuple[DomainState, VerifiedNextToken]]:
+    def iter_verified_tokens(self) -> Iterator[tuple[DomainState, VerifiedDomainToken]]:
         """Verify each domain token after the genesis again, and yield it with the domain state that it replaces.
 
         Raises the same errors as ``refresh``.
         """
         state = genesis.verify_genesis(self.genesis)
-        yield from _verify_next_tokens(self._disk, state, state.domain)
+        yield from _verify_newer_domain_tokens(self._disk, state, state.domain)
 
-    def read_install_promises(self, predecessor: DomainState, successor: VerifiedNextToken) -> tuple[bytes, ...]:
+    def read_promises_to_install(self, predecessor: DomainState, successor: VerifiedDomainToken) -> tuple[bytes, ...]:
         """Return the signed messages in which the security modules committed to installing ``successor``.
 
         They prove that no other domain token can be installed as that version of the domain.
         """
-        members = sorted(get_members_that_must_promise_install(predecessor, successor))
-        return tuple(DomainDocuments(self._disk).promises(successor.state.version, members).values())
+        members = sorted(get_members_needed_to_install_token(predecessor, successor))
+        return tuple(DomainTokenFiles(self._disk).read_promises_to_install(successor.state.version, members).values())
 
     def refresh(self) -> None:
         """Read and verify new domain tokens, and advance to the newest valid one.
@@ -177,23 +177,25 @@ class DomainDirectory:
         Raises a Refusal if a token is invalid, or if the security modules have not signed their commitment to install
         it. The valid tokens before that one are still accepted.
         """
-        for _, successor in _verify_next_tokens(self._disk, self._state, self._hash):
+        for _, successor in _verify_newer_domain_tokens(self._disk, self._state, self._hash):
             self._state, self._hash, self.token = successor.state, successor.hash, successor.encoded
 
 
-def _verify_next_tokens(
+def _verify_newer_domain_tokens(
     disk: Disk, state: DomainState, token: bytes
-) -> Iterator[tuple[DomainState, VerifiedNextToken]]:
-    documents = DomainDocuments(disk)
-    while (encoded := documents.token(state.version + 1)) is not None:
-        successor = verify_next_token(state, token, encoded, None)
-        promises = documents.promises(successor.state.version, get_members_that_must_promise_install(state, successor))
-        require_install_promises(state, token, successor, promises.values())
+) -> Iterator[tuple[DomainState, VerifiedDomainToken]]:
+    documents = DomainTokenFiles(disk)
+    while (encoded := documents.read_domain_token(state.version + 1)) is not None:
+        successor = verify_next_domain_token(state, token, encoded, None)
+        promises = documents.read_promises_to_install(
+            successor.state.version, get_members_needed_to_install_token(state, successor)
+        )
+        require_promises_to_install_domain_token(state, token, successor, promises.values())
         yield state, successor
         state, token = successor.state, successor.hash
 
 
-async def poll_for_new_tokens(domain: DomainDirectory, report_error: Callable[[str], None]) -> None:
+async def poll_for_new_domain_tokens(domain: DomainDirectory, report_error: Callable[[str], None]) -> None:
     """Poll the directory for new domain tokens until cancelled, and report those that cannot be verified."""
     while True:
         await asyncio.sleep(POLL_INTERVAL_SECONDS)

@@ -3,13 +3,13 @@
 from collections.abc import Mapping, Sequence
 from typing import Final
 
-from keystead.core.domain.installation import InstallationStage
-from keystead.core.domain_description import DomainProgressReader, RotationBacklog, StoredDomainVersion
+from keystead.core.domain.installation import TokenInstallationStage
+from keystead.core.domain_description import DomainStatusReader, RotationBacklog, StoredDomainVersion
 from keystead.core.domain_key_rotation.rotation import Rotation
 from keystead.identifiers import DomainKeyId, ModuleId
 from keystead.persistence import domain_tokens, rotations
 from keystead.persistence.database import Database
-from keystead.persistence.rewrapping import SqlRemainingKeysReader
+from keystead.persistence.rewrapping import SqlKeysToRewrapReader
 
 _SELECT_NEWEST_TOKENS: Final = """
 SELECT hash, version, token, decided, stage FROM domain_tokens WHERE stage IS NOT NULL ORDER BY version DESC LIMIT ?
@@ -20,7 +20,7 @@ JOIN domain_tokens ON domain_tokens.hash = domain_installations.token GROUP BY m
 """
 
 
-class SqlDomainProgressReader(DomainProgressReader):
+class SqlDomainStatusReader(DomainStatusReader):
     """Reads the progress of domain changes from the database."""
 
     def __init__(self, database: Database) -> None:
@@ -33,9 +33,9 @@ class SqlDomainProgressReader(DomainProgressReader):
                 version=version,
                 token=token,
                 accepted=decided,
-                stage=InstallationStage(stage),
-                promised=await self._fetch_members(domain_tokens.SELECT_INSTALL_PROMISES, token_hash),
-                installed=await self._fetch_members(domain_tokens.SELECT_MEMBER_INSTALLATIONS, token_hash),
+                stage=TokenInstallationStage(stage),
+                promised=await self._fetch_members(domain_tokens.SELECT_PROMISES_TO_INSTALL_TOKEN_SQL, token_hash),
+                installed=await self._fetch_members(domain_tokens.SELECT_MODULES_THAT_INSTALLED_TOKEN_SQL, token_hash),
             )
             for token_hash, version, token, decided, stage in await self._database.scan(_SELECT_NEWEST_TOKENS, (limit,))
         ]
@@ -51,12 +51,12 @@ class SqlDomainProgressReader(DomainProgressReader):
         """Return the most recent domain key rotation."""
         return await rotations.read_newest_rotation(self._database)
 
-    async def read_backlog(self, rotation: Rotation) -> RotationBacklog:
+    async def read_rotation_backlog(self, rotation: Rotation) -> RotationBacklog:
         """Return the keys, backups and replicas that still depend on the old domain keys of a rotation."""
-        keys, stored = SqlRemainingKeysReader(self._database), rotations.SqlRotationRepository(self._database)
+        keys, stored = SqlKeysToRewrapReader(self._database), rotations.SqlRotationRepository(self._database)
         return RotationBacklog(
             sum([(await keys.count_keys_under_domain_key(domain_key)).live for domain_key in rotation.old]),
-            await stored.list_backup_domain_keys(rotation.last_rewrap),
+            await stored.list_domain_keys_needed_by_backups(rotation.last_rewrap),
             await stored.list_lagging_replicas(),
         )
 

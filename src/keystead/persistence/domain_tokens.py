@@ -4,44 +4,44 @@ from functools import partial
 from typing import Final
 
 from keystead.core.domain.installation import (
-    AcceptedToken,
-    InstallationStage,
+    AcceptedDomainToken,
     SubmissionDecision,
+    TokenInstallationStage,
     TokenRepository,
     TokenSubmission,
 )
-from keystead.core.failpoints import DurableStep, durable
+from keystead.core.failpoints import DurableWriteKind, mark_durable_write
 from keystead.errors import ConflictError
 from keystead.identifiers import DomainId, ModuleId, OperatorId
 from keystead.persistence.database import ConstraintViolation, Database, Transaction
 
-UPSERT_PENDING_SUBMISSION: Final = """
+UPSERT_SUBMITTED_TOKEN_SQL: Final = """
 INSERT INTO domain_tokens (hash, version, predecessor, token, submitter, decision, decided, stage)
 VALUES (?, ?, ?, ?, ?, ?, ?, ?)
 ON CONFLICT (hash) DO UPDATE SET submitter = excluded.submitter, decision = excluded.decision,
     decided = excluded.decided, stage = excluded.stage WHERE domain_tokens.stage IS NULL
 """
-INSERT_INSTALL_PROMISE: Final = """
+INSERT_PROMISE_TO_INSTALL_TOKEN_SQL: Final = """
 INSERT INTO domain_promises (token, member, promise) VALUES (?, ?, ?) ON CONFLICT (token, member) DO NOTHING
 """
-INSERT_MEMBER_INSTALLATION: Final = """
+MARK_TOKEN_INSTALLED_ON_MODULE_SQL: Final = """
 INSERT INTO domain_installations (token, member, installed) VALUES (?, ?, ?) ON CONFLICT (token, member) DO NOTHING
 """
-UPDATE_TOKEN_STAGE_SQL: Final = "UPDATE domain_tokens SET stage = ? WHERE hash = ? AND stage <> ?"  # noqa: S105
+UPDATE_TOKEN_STAGE_SQL: Final = "UPDATE domain_tokens SET stage = ? WHERE hash = ? AND stage <> ?"
 """An installed token stays installed, even if an outdated coordinator writes another stage."""
-UPSERT_ABANDONMENT_REQUEST: Final = """
+UPSERT_REQUEST_TO_ABANDON_TOKEN_SQL: Final = """
 INSERT INTO domain_abandonments (token, approved) VALUES (?, ?)
 ON CONFLICT (token) DO UPDATE SET approved = excluded.approved
 """
-DELETE_STALE_ABANDON_CONFIRMATIONS: Final = """
+DELETE_STALE_CONSENTS_TO_ABANDON_TOKEN_SQL: Final = """
 DELETE FROM domain_releases WHERE token = ?
     AND NOT EXISTS (SELECT 1 FROM domain_abandonments WHERE token = ? AND approved = ?)
 """
-INSERT_ABANDON_CONFIRMATION: Final = """
+INSERT_CONSENT_TO_ABANDON_TOKEN_SQL: Final = """
 INSERT INTO domain_releases (token, member, release) VALUES (?, ?, ?) ON CONFLICT (token, member) DO NOTHING
 """
 MARK_TOKEN_ABANDONED_SQL: Final = (
-    "UPDATE domain_tokens SET stage = NULL, decision = ? WHERE hash = ? AND stage IS NOT NULL"  # noqa: S105
+    "UPDATE domain_tokens SET stage = NULL, decision = ? WHERE hash = ? AND stage IS NOT NULL"
 )
 SELECT_ACCEPTED_TOKENS: Final = """
 SELECT hash, token, submitter, decided, stage FROM domain_tokens WHERE stage IS NOT NULL ORDER BY version
@@ -49,9 +49,9 @@ SELECT hash, token, submitter, decided, stage FROM domain_tokens WHERE stage IS 
 SELECT_ABANDONED_TOKENS: Final = """
 SELECT hash, token, submitter, decided, CAST(? AS BIGINT) FROM domain_tokens WHERE decision = ? ORDER BY version
 """
-SELECT_ABANDONMENT_REQUEST: Final = "SELECT approved FROM domain_abandonments WHERE token = ?"
-SELECT_ABANDON_CONFIRMATIONS: Final = "SELECT member, release FROM domain_releases WHERE token = ?"
-SELECT_INSTALL_PROMISES: Final = "SELECT member, promise FROM domain_promises WHERE token = ?"
+SELECT_REQUEST_TO_ABANDON_TOKEN_SQL: Final = "SELECT approved FROM domain_abandonments WHERE token = ?"
+SELECT_CONSENTS_TO_ABANDON_TOKEN_SQL: Final = "SELECT member, release FROM domain_releases WHERE token = ?"
+SELECT_PROMISES_TO_INSTALL_TOKEN_SQL: Final = "SELECT member, promise FROM domain_promises WHERE token = ?"
 DATABASE_HAS_DOMAIN_SQL: Final = "SELECT EXISTS (SELECT 1 FROM domain_keys) OR EXISTS (SELECT 1 FROM domain_tokens)"
 _SELECT_ANY_KEY: Final = "SELECT 1 FROM keys LIMIT 1"
 _DELETE_DOMAIN_SQL_STATEMENTS: Final = (
@@ -60,7 +60,7 @@ _DELETE_DOMAIN_SQL_STATEMENTS: Final = (
     "DELETE FROM domain_tokens WHERE predecessor = ?",
 )
 _DELETE_ORPHANED_DOMAIN_KEYS: Final = "DELETE FROM domain_keys WHERE NOT EXISTS (SELECT 1 FROM domain_tokens)"
-SELECT_MEMBER_INSTALLATIONS: Final = "SELECT member, installed FROM domain_installations WHERE token = ?"
+SELECT_MODULES_THAT_INSTALLED_TOKEN_SQL: Final = "SELECT member, installed FROM domain_installations WHERE token = ?"
 
 
 async def is_database_unused(database: Database, unfinished: DomainId | None) -> bool:
@@ -87,65 +87,65 @@ class SqlTokenRepository(TokenRepository):
     def __init__(self, database: Database) -> None:
         self._database = database
 
-    async def save_submission(self, submission: TokenSubmission) -> None:
+    async def save_submitted_domain_token(self, submission: TokenSubmission) -> None:
         """Store a submitted domain token and whether it was accepted.
 
         A database constraint ensures that only one token is accepted as the next version after any given token.
         """
-        with durable(DurableStep.DECISION):
+        with mark_durable_write(DurableWriteKind.DECISION):
             await self._database.write(partial(_save_submitted_token, submission))
 
-    async def save_install_promise(self, token: bytes, member: ModuleId, promise: bytes) -> None:
+    async def save_promise_to_install_token(self, token: bytes, member: ModuleId, promise: bytes) -> None:
         """Store a module's signed promise to install this domain token and no other of the same version."""
-        with durable(DurableStep.PROMISE):
+        with mark_durable_write(DurableWriteKind.PROMISE):
             await self._database.write(
-                lambda transaction: transaction.execute(INSERT_INSTALL_PROMISE, (token, member, promise))
+                lambda transaction: transaction.execute(INSERT_PROMISE_TO_INSTALL_TOKEN_SQL, (token, member, promise))
             )
 
-    async def save_installation(self, token: bytes, member: ModuleId, now: int) -> None:
+    async def mark_token_installed_on_member(self, token: bytes, member: ModuleId, now: int) -> None:
         """Record that a module has installed a domain token."""
-        with durable(DurableStep.INSTALLATION):
+        with mark_durable_write(DurableWriteKind.INSTALLATION):
             await self._database.write(
-                lambda transaction: transaction.execute(INSERT_MEMBER_INSTALLATION, (token, member, now))
+                lambda transaction: transaction.execute(MARK_TOKEN_INSTALLED_ON_MODULE_SQL, (token, member, now))
             )
 
-    async def set_stage(self, token: bytes, stage: InstallationStage) -> None:
+    async def set_token_installation_stage(self, token: bytes, stage: TokenInstallationStage) -> None:
         """Record how far the installation of a domain token has progressed."""
-        with durable(DurableStep.STAGE):
+        with mark_durable_write(DurableWriteKind.STAGE):
             await self._database.write(lambda transaction: _set_installation_stage(transaction, token, stage))
 
-    async def save_abandonment_request(self, token: bytes, approved: bytes) -> None:
+    async def save_request_to_abandon_token(self, token: bytes, approved: bytes) -> None:
         """Store the request, approved by a quorum of operators, to cancel the installation of a domain token."""
-        with durable(DurableStep.ABANDONMENT):
-            await self._database.write(partial(_store_abandonment_request, token, approved))
+        with mark_durable_write(DurableWriteKind.ABANDONMENT):
+            await self._database.write(partial(_store_request_to_abandon_token, token, approved))
 
-    async def save_abandon_confirmation(self, token: bytes, member: ModuleId, release: bytes) -> None:
+    async def save_consent_to_abandon_token(self, token: bytes, member: ModuleId, release: bytes) -> None:
         """Store a module's signed confirmation that it will not install an abandoned domain token."""
-        with durable(DurableStep.RELEASE):
+        with mark_durable_write(DurableWriteKind.RELEASE):
             await self._database.write(
-                lambda transaction: transaction.execute(INSERT_ABANDON_CONFIRMATION, (token, member, release))
+                lambda transaction: transaction.execute(INSERT_CONSENT_TO_ABANDON_TOKEN_SQL, (token, member, release))
             )
 
     async def mark_abandoned(self, token: bytes) -> None:
         """Mark a domain token as abandoned, so that it is never installed."""
-        with durable(DurableStep.BURIAL):
+        with mark_durable_write(DurableWriteKind.BURIAL):
             await self._database.write(
                 lambda transaction: transaction.execute(
                     MARK_TOKEN_ABANDONED_SQL, (int(SubmissionDecision.ABANDONED), token)
                 )
             )
 
-    async def list_abandoned(self) -> list[AcceptedToken]:
+    async def list_abandoned_domain_tokens(self) -> list[AcceptedDomainToken]:
         """Return the domain tokens whose installation was cancelled."""
         return await self._database.write(_read_abandoned_tokens)
 
-    async def list_accepted(self) -> list[AcceptedToken]:
+    async def list_accepted_domain_tokens(self) -> list[AcceptedDomainToken]:
         """Return the domain tokens that were accepted for installation, in order of version."""
         return await self._database.write(_read_accepted_tokens)
 
 
 async def _save_submitted_token(submission: TokenSubmission, transaction: Transaction) -> None:
-    stage = int(InstallationStage.ACCEPTED) if submission.decision is SubmissionDecision.ACCEPTED else None
+    stage = int(TokenInstallationStage.ACCEPTED) if submission.decision is SubmissionDecision.ACCEPTED else None
     position = submission.position
     values = (
         position.hash,
@@ -158,45 +158,49 @@ async def _save_submitted_token(submission: TokenSubmission, transaction: Transa
         stage,
     )
     try:
-        await transaction.execute(UPSERT_PENDING_SUBMISSION, values)
+        await transaction.execute(UPSERT_SUBMITTED_TOKEN_SQL, values)
     except ConstraintViolation:
         raise ConflictError(f"a different domain token was already accepted as version {position.version}") from None
 
 
-async def _set_installation_stage(transaction: Transaction, token: bytes, stage: InstallationStage) -> None:
-    await transaction.execute(UPDATE_TOKEN_STAGE_SQL, (int(stage), token, int(InstallationStage.INSTALLED)))
+async def _set_installation_stage(transaction: Transaction, token: bytes, stage: TokenInstallationStage) -> None:
+    await transaction.execute(UPDATE_TOKEN_STAGE_SQL, (int(stage), token, int(TokenInstallationStage.INSTALLED)))
 
 
-async def _store_abandonment_request(token: bytes, approved: bytes, transaction: Transaction) -> None:
-    await transaction.execute(DELETE_STALE_ABANDON_CONFIRMATIONS, (token, token, approved))
-    await transaction.execute(UPSERT_ABANDONMENT_REQUEST, (token, approved))
-    await _set_installation_stage(transaction, token, InstallationStage.ABANDONING)
+async def _store_request_to_abandon_token(token: bytes, approved: bytes, transaction: Transaction) -> None:
+    await transaction.execute(DELETE_STALE_CONSENTS_TO_ABANDON_TOKEN_SQL, (token, token, approved))
+    await transaction.execute(UPSERT_REQUEST_TO_ABANDON_TOKEN_SQL, (token, approved))
+    await _set_installation_stage(transaction, token, TokenInstallationStage.ABANDONING)
 
 
-async def _read_accepted_tokens(transaction: Transaction) -> list[AcceptedToken]:
+async def _read_accepted_tokens(transaction: Transaction) -> list[AcceptedDomainToken]:
     return [await _read_token(transaction, *row) for row in await transaction.fetch(SELECT_ACCEPTED_TOKENS)]
 
 
-async def _read_abandoned_tokens(transaction: Transaction) -> list[AcceptedToken]:
+async def _read_abandoned_tokens(transaction: Transaction) -> list[AcceptedDomainToken]:
     rows = await transaction.fetch(
-        SELECT_ABANDONED_TOKENS, (int(InstallationStage.ABANDONING), int(SubmissionDecision.ABANDONED))
+        SELECT_ABANDONED_TOKENS, (int(TokenInstallationStage.ABANDONING), int(SubmissionDecision.ABANDONED))
     )
     return [await _read_token(transaction, *row) for row in rows]
 
 
 async def _read_token(
     transaction: Transaction, token_hash: bytes, token: bytes, submitter: bytes, decided: int, stage: int
-) -> AcceptedToken:
-    approved = await transaction.fetch(SELECT_ABANDONMENT_REQUEST, (token_hash,))
+) -> AcceptedDomainToken:
+    approved = await transaction.fetch(SELECT_REQUEST_TO_ABANDON_TOKEN_SQL, (token_hash,))
     promises, installed, releases = [
         {ModuleId(member): value for member, value in await transaction.fetch(statement, (token_hash,))}
-        for statement in (SELECT_INSTALL_PROMISES, SELECT_MEMBER_INSTALLATIONS, SELECT_ABANDON_CONFIRMATIONS)
+        for statement in (
+            SELECT_PROMISES_TO_INSTALL_TOKEN_SQL,
+            SELECT_MODULES_THAT_INSTALLED_TOKEN_SQL,
+            SELECT_CONSENTS_TO_ABANDON_TOKEN_SQL,
+        )
     ]
-    return AcceptedToken(
+    return AcceptedDomainToken(
         token=token,
         submitter=OperatorId(submitter),
         decided=decided,
-        stage=InstallationStage(stage),
+        stage=TokenInstallationStage(stage),
         promises=promises,
         installed=installed,
         abandonment=approved[0][0] if approved else b"",

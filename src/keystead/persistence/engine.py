@@ -50,7 +50,9 @@ def open_standbys(
         return None
     from keystead.persistence import postgresql, standbys  # noqa: PLC0415 - as above
 
-    has_several = postgresql.has_server_list_file(repository) or len(postgresql.list_server_urls(repository)) > 1
+    has_several = (
+        postgresql.url_refers_to_server_list_file(repository) or len(postgresql.list_server_urls(repository)) > 1
+    )
     if not has_several or not isinstance(database, postgresql.PostgresqlDatabase):
         return None
     return standbys.PostgresqlStandbys(repository, database, primary, clock, max_lag_seconds)
@@ -66,12 +68,12 @@ async def open_database_context(repository: str) -> AsyncIterator[Database]:
         await database.close()
 
 
-async def wait_for_server_list(repository: str) -> None:
+async def wait_for_database_address(repository: str) -> None:
     """Wait until the address of at least one PostgreSQL server is known. Returns immediately for SQLite."""
     if is_postgresql_url(repository):
         from keystead.persistence import postgresql  # noqa: PLC0415 - as above
 
-        await postgresql.wait_for_server_list(repository)
+        await postgresql.wait_for_database_address(repository)
 
 
 async def fetch_server_time(database: Database) -> int:
@@ -109,7 +111,7 @@ async def undo_upgrade(repository: str) -> bool:
     return sqlite.undo_upgrade(Path(repository))
 
 
-async def require_known_revision(repository: str) -> None:
+async def require_supported_database_schema(repository: str) -> None:
     """Raise OperatorError if a newer version of Keystead has upgraded the database.
 
     Raises RepositoryUnavailable if there is no database.

@@ -27,7 +27,7 @@ COUNTER_SCHEMA: Final = """
 """
 MAX_COUNTERS_PER_QUERY: Final = 1_000_000
 """Stops one account from monopolizing the event reader. A query that reaches the limit omits its oldest periods."""
-_ALL_KEYS_HASH: Final = 0
+_PLACEHOLDER_FOR_ALL_KEYS: Final = 0
 """Takes the place of a key's hash in the counters that are not specific to one key."""
 _FILTER_CONDITION_SQL: Final = """
     (:user_name = '' OR :user_name IN (caller, session)) AND (:has_error IS NULL OR has_error = :has_error)
@@ -37,14 +37,14 @@ _SELECT_TIME_SLOT_COUNTS: Final = f"""
     SELECT caller, operation, has_error, sum(events * ({_FILTER_CONDITION_SQL})), count(*) FROM counters
     WHERE account = :account AND slot = :slot AND key = :key GROUP BY caller, operation, has_error
 """  # noqa: S608 - only constants
-_SELECT_TIME_SLOT_AT_COUNTER_LIMIT: Final = """
+_SELECT_NEWEST_OMITTED_TIME_SLOT: Final = """
     SELECT slot FROM counters WHERE account = :account AND slot BETWEEN :first AND :last
     ORDER BY slot DESC LIMIT 1 OFFSET :limit
 """
 _SELECT_BUSIEST_KEYS: Final = f"""
     SELECT arn, total FROM (
         SELECT key, sum(events) AS total FROM counters
-        WHERE account = :account AND slot BETWEEN :first AND :last AND key <> {_ALL_KEYS_HASH}
+        WHERE account = :account AND slot BETWEEN :first AND :last AND key <> {_PLACEHOLDER_FOR_ALL_KEYS}
             AND {_FILTER_CONDITION_SQL}
         GROUP BY key ORDER BY total DESC LIMIT {MAX_RANKING_ENTRIES}
     ) AS busiest CROSS JOIN counted_keys ON account = :account AND counted_keys.key = busiest.key ORDER BY total DESC
@@ -119,9 +119,9 @@ def read_totals(database: sqlite3.Connection, account: int | None, query: CountQ
                 callers[caller] += events
                 operations[operation] += events
     keys, keys_since = (
-        (_build_single_key_ranking(database, parameters, callers.total()), 0)
+        (_report_event_count_for_one_key(database, parameters, callers.total()), 0)
         if query.key
-        else _rank_keys(database, parameters, query.time_slots)
+        else _rank_keys_by_event_count(database, parameters, query.time_slots)
     )
     return EventTotals(
         since=since,
@@ -133,19 +133,23 @@ def read_totals(database: sqlite3.Connection, account: int | None, query: CountQ
     )
 
 
-def _build_single_key_ranking(database: sqlite3.Connection, parameters: Mapping[str, object], events: int) -> Ranking:
+def _report_event_count_for_one_key(
+    database: sqlite3.Connection, parameters: Mapping[str, object], events: int
+) -> Ranking:
     found = database.execute("SELECT arn FROM counted_keys WHERE account = :account AND key = :key", parameters)
     return tuple([(arn, events) for (arn,) in found if events])
 
 
-def _rank_keys(database: sqlite3.Connection, parameters: Mapping[str, object], slots: range) -> tuple[Ranking, int]:
+def _rank_keys_by_event_count(
+    database: sqlite3.Connection, parameters: Mapping[str, object], slots: range
+) -> tuple[Ranking, int]:
     """Return the KMS keys with the most audit events, and the time from which events were counted.
 
     A query reads at most MAX_COUNTERS_PER_QUERY counters, and leaves out the oldest events if it would need more. The
     returned time is 0 if nothing was left out.
     """
     bounded = {**parameters, "first": slots[0], "last": slots[-1], "limit": MAX_COUNTERS_PER_QUERY}
-    omitted = database.execute(_SELECT_TIME_SLOT_AT_COUNTER_LIMIT, bounded).fetchone()
+    omitted = database.execute(_SELECT_NEWEST_OMITTED_TIME_SLOT, bounded).fetchone()
     first = slots[0] if omitted is None else omitted[0] + 1
     ranking = tuple(database.execute(_SELECT_BUSIEST_KEYS, bounded | {"first": first}))
     return ranking, 0 if omitted is None else first * TIME_SLOT_DURATION_MS
@@ -155,4 +159,4 @@ def _rank_keys(database: sqlite3.Connection, parameters: Mapping[str, object], s
 def _hash_key(arn_or_id: str) -> int:
     """Return the number that stands for a key in the counters, because numbers are much faster to sort than ARNs."""
     key_id = arn_or_id.rpartition("/")[2]
-    return int.from_bytes(sha256(key_id.encode())[:8], "big", signed=True) if arn_or_id else _ALL_KEYS_HASH
+    return int.from_bytes(sha256(key_id.encode())[:8], "big", signed=True) if arn_or_id else _PLACEHOLDER_FOR_ALL_KEYS

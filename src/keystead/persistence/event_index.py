@@ -143,7 +143,7 @@ class EventIndex:
         ).fetchone()
         return 0 if first == (0,) else since, until
 
-    def reset_module(self, module: ModuleId, position: TrailPosition) -> None:
+    def restart_indexing_for_module(self, module: ModuleId, position: TrailPosition) -> None:
         """Delete a module's indexed events, and restart indexing at this position."""
         with self._database:
             self._database.execute("BEGIN")
@@ -228,7 +228,7 @@ class EventIndex:
         ).fetchone()
         return None if found is None else int(found[0])
 
-    def get_account_hash_chain_heads(self, module: ModuleId) -> dict[str, AccountHashChainHead]:
+    def get_last_record_of_each_account(self, module: ModuleId) -> dict[str, AccountHashChainHead]:
         """Return, for each account, the sequence number and digest of its last indexed audit record from a module."""
         found = self._database.execute(
             "SELECT accounts.account, max(before), last, content FROM uses JOIN accounts ON accounts.id = uses.account "
@@ -247,7 +247,7 @@ class EventIndex:
         ).fetchone()
         return 0 if found is None else int(found[0])
 
-    def find_record_number_at(self, module: ModuleId, account: str, time: int) -> int:
+    def find_record_number_by_time(self, module: ModuleId, account: str, time: int) -> int:
         """Return an upper bound on the sequence numbers of the account's audit records up to this time.
 
         If the account has later records, the bound is exactly the number of the last record up to this time. Otherwise
@@ -299,7 +299,7 @@ class EventIndex:
         ).fetchone()
         return totals if newest_uncounted is None else replace(totals, since=max(totals.since, newest_uncounted[0] + 1))
 
-    def upgrade_older_records(self) -> bool:
+    def backfill_event_counters(self) -> bool:
         """Update the event counters with one batch of audit records that have not been counted yet.
 
         Such records were indexed under schema version 1, which had no counters. Returns False if none were left.

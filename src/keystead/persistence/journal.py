@@ -10,7 +10,7 @@ from functools import partial
 from typing import Final
 
 from keystead.core import journal
-from keystead.core.failpoints import DurableStep, durable
+from keystead.core.failpoints import DurableWriteKind, mark_durable_write
 from keystead.core.journal import Checkpoint, JournalEntry
 from keystead.errors import ConflictError
 from keystead.persistence.database import Database, Queries, Transaction
@@ -22,10 +22,10 @@ _MAX_PRUNED_ENTRIES: Final = 64
 _SELECT_NEWEST_ENTRY: Final = "SELECT epoch, position, hash, total_bytes FROM journal ORDER BY position DESC LIMIT 1"
 _SELECT_OLDEST_ENTRY: Final = "SELECT position, created, total_bytes FROM journal ORDER BY position LIMIT ?"
 _SELECT_HASH_AT_POSITION: Final = "SELECT hash FROM journal WHERE position = ?"
-_SELECT_LATER_ENTRY_SIZES: Final = (
+_SELECT_ENTRY_SIZES_AFTER_POSITION: Final = (
     "SELECT position, length(content) FROM journal WHERE position > ? ORDER BY position LIMIT ?"
 )
-_SELECT_EARLIER_ENTRY_SIZES: Final = (
+_SELECT_ENTRY_SIZES_BEFORE_POSITION: Final = (
     "SELECT position, length(content) FROM journal WHERE position < ? ORDER BY position DESC LIMIT ?"
 )
 _SELECT_ENTRIES: Final = """
@@ -58,7 +58,7 @@ class SqlJournal:
         rows = await self._database.fetch(_SELECT_OLDEST_ENTRY, (1,))
         return int(rows[0][0]) if rows else 0
 
-    async def read_durable(self, after: Checkpoint | None) -> list[JournalEntry] | None:
+    async def read_durable_entries(self, after: Checkpoint | None) -> list[JournalEntry] | None:
         """Return a batch of durable journal entries after a checkpoint, or from the start.
 
         Returns None if the journal does not contain the checkpoint.
@@ -71,14 +71,16 @@ class SqlJournal:
         async def read(transaction: Transaction) -> list[JournalEntry] | None:
             if after is not None and not await contains_checkpoint(transaction, after):
                 return None
-            return await _read_entries(transaction, _SELECT_LATER_ENTRY_SIZES, 0 if after is None else after.position)
+            return await _read_entries(
+                transaction, _SELECT_ENTRY_SIZES_AFTER_POSITION, 0 if after is None else after.position
+            )
 
         return await self._database.write(read)
 
     async def read_newest_first(self) -> AsyncIterator[JournalEntry]:
         """Yield all entries, from the newest to the oldest."""
         before = _MAX_POSITION
-        while entries := await _read_entries(self._database, _SELECT_EARLIER_ENTRY_SIZES, before):
+        while entries := await _read_entries(self._database, _SELECT_ENTRY_SIZES_BEFORE_POSITION, before):
             before = entries[0].position
             for entry in reversed(entries):
                 yield entry
@@ -95,7 +97,7 @@ class SqlJournal:
             for (content,) in await self._database.fetch(_SELECT_PENDING_CHANGES, (after, last)):
                 yield content
             after = last
-        while entries := await _read_entries(self._database, _SELECT_LATER_ENTRY_SIZES, position):
+        while entries := await _read_entries(self._database, _SELECT_ENTRY_SIZES_AFTER_POSITION, position):
             position = entries[-1].position
             for entry in entries:
                 for content in entry.changes:
@@ -108,7 +110,7 @@ class SqlJournal:
             return False
         count = journal.count_items_fitting_batch(size for _, size in sizes)
         try:
-            with durable(DurableStep.JOURNAL):
+            with mark_durable_write(DurableWriteKind.JOURNAL):
                 await self._database.write(partial(_append_pending_changes, sizes[count - 1][0], now))
         except ConflictError:
             return True  # the changes are in another coordinator's entry, or still pending
@@ -128,7 +130,7 @@ class SqlJournal:
         """
 
         async def start(transaction: Transaction) -> int:
-            entry = journal.build_epoch_entry(await read_newest(transaction), now)
+            entry = journal.build_journal_reset_entry(await read_newest(transaction), now)
             await _append((entry,), transaction)
             return entry.epoch
 

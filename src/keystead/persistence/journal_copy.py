@@ -45,7 +45,7 @@ class JournalCopy:
         """
         await self.close()
         target = self.path.with_suffix(_SUPERSEDED_SUFFIX)
-        await asyncio.to_thread(self._move_to, target)
+        await asyncio.to_thread(self._rename_file, target)
         return target
 
     async def close(self) -> None:
@@ -64,7 +64,7 @@ class JournalCopy:
             raise RepositoryUnavailable(f"cannot create {self.path}: {error.strerror}") from None
         sqlite.upgrade(self.path)
 
-    def _move_to(self, target: Path) -> None:
+    def _rename_file(self, target: Path) -> None:
         sqlite.merge_wal(self.path)
         try:
             self.path.replace(target)

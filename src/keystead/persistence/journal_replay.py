@@ -3,10 +3,15 @@
 from collections.abc import Sequence
 from typing import Final
 
-from keystead.core.journal import CHANGE_CODEC, KeyChangesEvent, KeyRemovedEvent, KeysRewrappedEvent
+from keystead.core.journal import CHANGE_CODEC, KeyRemovedEvent, KeysChangedEvent, KeysRewrappedEvent
 from keystead.core.keys.record import UNLIMITED_KEY_QUOTA, KeyChange
 from keystead.persistence.database import Transaction
-from keystead.persistence.key_writer import INSERT_WRITABLE_DOMAIN_KEY_SQL, UPSERT_KEY_TOKEN, remove_key, write_change
+from keystead.persistence.key_writer import (
+    ALLOW_WRITES_UNDER_DOMAIN_KEY_SQL,
+    UPSERT_KEY_TOKEN,
+    remove_key,
+    write_change,
+)
 from keystead.persistence.rewrapping import build_metadata_update_sql
 from keystead.primitives.digest import sha256
 
@@ -23,7 +28,7 @@ async def replay_change(content: bytes, transaction: Transaction) -> None:
     not the ones that the change replaces.
     """
     match CHANGE_CODEC.decode(content):
-        case KeyChangesEvent(change):
+        case KeysChangedEvent(change):
             await _register_domain_keys(change.keys, transaction)
             await write_change(change, UNLIMITED_KEY_QUOTA, [], transaction)
         case KeysRewrappedEvent(keys):
@@ -38,7 +43,7 @@ async def _register_domain_keys(keys: Sequence[KeyChange], transaction: Transact
     """Register the domain keys that a replayed change uses, in case the database lost them too."""
     domain_keys = {key.head_domain_key for key in keys} | {token.domain_key for key in keys for token in key.tokens}
     for domain_key in sorted(domain_keys):
-        await transaction.execute(INSERT_WRITABLE_DOMAIN_KEY_SQL, (domain_key, _UNKNOWN_TIME_MS))
+        await transaction.execute(ALLOW_WRITES_UNDER_DOMAIN_KEY_SQL, (domain_key, _UNKNOWN_TIME_MS))
 
 
 async def _replay_rewrap(key: KeyChange, transaction: Transaction) -> None:

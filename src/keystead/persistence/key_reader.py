@@ -17,7 +17,7 @@ from keystead.errors import KeyRolledBack, RecordError
 from keystead.identifiers import AccountId, AliasName, KeyId, Region
 from keystead.persistence.database import Queries, Rows
 
-LOST_CHANGES_FLAG_ROW_KIND: Final = "rolled_back"
+ROW_KIND_FOR_ROLLED_BACK_KEY: Final = "rolled_back"
 """The ``kind`` in ``key_attachments`` of a row that flags a key for which the database has lost changes.
 
 The flag is stored there because it is then read together with the key, without an extra lookup.
@@ -101,7 +101,7 @@ class SqlKeyReader(KeyReader, SealedMetadataReader):
         """Return a page of all keys' encrypted metadata, ordered by key ID; raises RecordError for a malformed row."""
         return await self._fetch_metadata_page(SELECT_METADATA_PAGE, after, limit)
 
-    async def list_metadata_pending_replication(self, after: KeyId, limit: int) -> list[tuple[KeyId, bytes]]:
+    async def list_keys_awaiting_replication(self, after: KeyId, limit: int) -> list[tuple[KeyId, bytes]]:
         """Return a page of the keys with changes to replicate to other regions, ordered by key ID.
 
         Raises RecordError for a malformed row.
@@ -175,7 +175,7 @@ def _build_key_record(rows: Rows, owner: KeyOwner | None) -> KeyRecord | None:
             head = _require_bytes(content)
         else:
             tokens[_require_int(version)] = _require_bytes(content)
-    if LOST_CHANGES_FLAG_ROW_KIND in attachments:
+    if ROW_KIND_FOR_ROLLED_BACK_KEY in attachments:
         raise KeyRolledBack("the database has lost changes to this key: see keystead status")
     return KeyRecord(head, tokens, attachments)
 

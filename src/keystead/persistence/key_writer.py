@@ -7,8 +7,8 @@ if it has not changed since it was read, and adds the change to the journal.
 from functools import partial
 from typing import Final
 
-from keystead.core.failpoints import DurableStep, durable
-from keystead.core.journal import CHANGE_CODEC, KeyChangesEvent, KeyRemovedEvent
+from keystead.core.failpoints import DurableWriteKind, mark_durable_write
+from keystead.core.journal import CHANGE_CODEC, KeyRemovedEvent, KeysChangedEvent
 from keystead.core.keys.record import (
     GRANTS_ATTACHMENT,
     UNLIMITED_KEY_QUOTA,
@@ -17,14 +17,14 @@ from keystead.core.keys.record import (
     KeyOwner,
     KeyTransaction,
 )
-from keystead.core.keys.repository import DomainKeyWriteFence, KeyWriter
+from keystead.core.keys.repository import DomainKeyWriteControl, KeyWriter
 from keystead.errors import ConflictError, DuplicateError, FencedError, QuotaExceeded
 from keystead.identifiers import DomainKeyId, KeyId
 from keystead.persistence.database import ConstraintViolation, Database, Statement, Transaction, TransactionWork
 from keystead.persistence.journal_pending import ChangeRecorder, execute_journal_statements, require_change_recorded
 from keystead.primitives.digest import sha256
 
-SELECT_IS_DOMAIN_KEY_WRITABLE: Final = "SELECT writable FROM domain_keys WHERE id = ?"
+CHECK_WRITES_UNDER_DOMAIN_KEY_SQL: Final = "SELECT writable FROM domain_keys WHERE id = ?"
 INSERT_KEY_SQL: Final = """
 INSERT INTO keys (key_id, account, region, head, head_hash, head_domain_key, unsettled) VALUES (?, ?, ?, ?, ?, ?, ?)
 ON CONFLICT (key_id) DO NOTHING
@@ -59,10 +59,10 @@ DELETE_RETIRING_PRINCIPAL: Final = "DELETE FROM grant_retirers WHERE region = ? 
 INSERT_RETIRING_PRINCIPAL: Final = "INSERT INTO grant_retirers (region, principal, key_id) VALUES (?, ?, ?)"
 SELECT_KEY_WITH_METADATA_HASH: Final = "SELECT 1 FROM keys WHERE key_id = ? AND head_hash = ?"
 PER_KEY_TABLES: Final = ("aliases", "grant_retirers", "key_attachments", "keys_left_behind", "key_tokens", "keys")
-INSERT_WRITABLE_DOMAIN_KEY_SQL: Final = (
+ALLOW_WRITES_UNDER_DOMAIN_KEY_SQL: Final = (
     "INSERT INTO domain_keys (id, writable, added) VALUES (?, 1, ?) ON CONFLICT (id) DO NOTHING"
 )
-BLOCK_DOMAIN_KEY_WRITES_SQL: Final = "UPDATE domain_keys SET writable = 0 WHERE id = ?"
+FORBID_WRITES_UNDER_DOMAIN_KEY_SQL: Final = "UPDATE domain_keys SET writable = 0 WHERE id = ?"
 
 
 class SqlKeyWriter(KeyWriter):
@@ -85,8 +85,8 @@ class SqlKeyWriter(KeyWriter):
 
     async def _apply(self, change: KeyTransaction, transaction: Transaction, *, revokes_access: bool) -> None:
         for key in change.keys:
-            await _require_writable_domain_keys(key, transaction)
-        content = CHANGE_CODEC.encode(KeyChangesEvent(change))
+            await _require_domain_keys_allow_writes(key, transaction)
+        content = CHANGE_CODEC.encode(KeysChangedEvent(change))
         recording = await self._recorder.build_statements(content, transaction, revokes_access=revokes_access)
         await write_change(change, self._max_keys, recording, transaction)
 
@@ -99,11 +99,11 @@ class SqlKeyWriter(KeyWriter):
 
         Writes with the same owner are grouped, because they all update the row that counts the owner's keys.
         """
-        with durable(DurableStep.KEY_CHANGE):
+        with mark_durable_write(DurableWriteKind.KEY_CHANGE):
             await self._database.write(work, new_key_owner)
 
 
-class SqlDomainKeyFence(DomainKeyWriteFence):
+class SqlDomainKeyWriteControl(DomainKeyWriteControl):
     """Records in the database which domain keys may still be used to encrypt new key records."""
 
     def __init__(self, database: Database) -> None:
@@ -111,9 +111,9 @@ class SqlDomainKeyFence(DomainKeyWriteFence):
 
     async def allow_writes(self, domain_key: DomainKeyId, now: int) -> None:
         """Allow key records that are encrypted under a new domain key to be stored."""
-        with durable(DurableStep.ADMISSION):
+        with mark_durable_write(DurableWriteKind.ADMISSION):
             await self._database.write(
-                lambda transaction: transaction.execute(INSERT_WRITABLE_DOMAIN_KEY_SQL, (domain_key, now))
+                lambda transaction: transaction.execute(ALLOW_WRITES_UNDER_DOMAIN_KEY_SQL, (domain_key, now))
             )
 
     async def block_writes(self, domain_key: DomainKeyId) -> None:
@@ -121,9 +121,9 @@ class SqlDomainKeyFence(DomainKeyWriteFence):
 
         Writes that were already submitted complete first.
         """
-        with durable(DurableStep.FENCE):
+        with mark_durable_write(DurableWriteKind.FENCE):
             await self._database.write(
-                lambda transaction: transaction.execute(BLOCK_DOMAIN_KEY_WRITES_SQL, (domain_key,))
+                lambda transaction: transaction.execute(FORBID_WRITES_UNDER_DOMAIN_KEY_SQL, (domain_key,))
             )
 
 
@@ -155,17 +155,17 @@ async def remove_key(key_id: KeyId, head_hash: bytes, transaction: Transaction) 
         await transaction.execute(f"DELETE FROM {table} WHERE key_id = ?", (key_id,))  # noqa: S608 - a name of ours
 
 
-async def _require_writable_domain_keys(key: KeyChange, transaction: Transaction) -> None:
+async def _require_domain_keys_allow_writes(key: KeyChange, transaction: Transaction) -> None:
     for domain_key in {key.head_domain_key, *(token.domain_key for token in key.tokens)}:
-        await require_writable_domain_key(domain_key, transaction)
+        await require_domain_key_allows_writes(domain_key, transaction)
 
 
-async def require_writable_domain_key(domain_key: DomainKeyId, transaction: Transaction) -> None:
+async def require_domain_key_allows_writes(domain_key: DomainKeyId, transaction: Transaction) -> None:
     """Raise FencedError unless new key records may be encrypted under the domain key.
 
     The domain key's row stays locked until the transaction ends, so that a rotation cannot block writes in between.
     """
-    rows = await transaction.fetch_locked(SELECT_IS_DOMAIN_KEY_WRITABLE, (domain_key,))
+    rows = await transaction.fetch_locked(CHECK_WRITES_UNDER_DOMAIN_KEY_SQL, (domain_key,))
     if not rows or rows[0][0] != 1:
         raise FencedError("key records that are encrypted under this domain key can no longer be written")
 

@@ -23,7 +23,7 @@ from keystead.persistence.database import Database, Queries, Transaction
 from keystead.persistence.journal import SqlJournal, contains_checkpoint, read_newest
 from keystead.persistence.journal_pending import INSERT_PENDING_CHANGE
 from keystead.persistence.journal_replay import replay_change
-from keystead.persistence.key_reader import LOST_CHANGES_FLAG_ROW_KIND
+from keystead.persistence.key_reader import ROW_KIND_FOR_ROLLED_BACK_KEY
 from keystead.primitives.digest import sha256
 
 _MAX_BATCH_CHANGES: Final = 100
@@ -31,7 +31,7 @@ _INSERT_LOST_CHANGE: Final = """
 INSERT INTO lost_changes (digest, position, ordinal, created, reporter, recovered, content) VALUES (?, ?, ?, ?, ?, 0, ?)
 ON CONFLICT (digest) DO NOTHING
 """
-_SELECT_IS_RECOVERED: Final = "SELECT 1 FROM lost_changes WHERE digest = ? AND recovered = 1"
+_IS_CHANGE_RECOVERED_SQL: Final = "SELECT 1 FROM lost_changes WHERE digest = ? AND recovered = 1"
 _SELECT_LOST_CHANGES_SUMMARY: Final = """
 SELECT reporter, count(*), min(created), max(created), min(length(content)) FROM lost_changes WHERE recovered = 0
 GROUP BY reporter ORDER BY reporter
@@ -48,14 +48,14 @@ _MARK_CHANGE_RECOVERED_SQL: Final = (
     "UPDATE lost_changes SET recovered = 1, content = ? WHERE digest = ? AND recovered = 0"
 )
 _DELETE_LOST_CHANGE: Final = "DELETE FROM lost_changes WHERE digest = ?"
-_DELETE_RECOVERED_CHANGES: Final = """
+_PURGE_RECOVERY_HISTORY_SQL: Final = """
 DELETE FROM lost_changes WHERE digest IN (SELECT digest FROM lost_changes WHERE recovered = 1 LIMIT 10000)
 """
-_INSERT_LOST_CHANGES_FLAG_SQL: Final = """
+_MARK_KEY_AS_ROLLED_BACK_SQL: Final = """
 INSERT INTO key_attachments (key_id, kind, content) SELECT key_id, CAST(? AS TEXT), CAST(? AS BLOB) FROM keys
 WHERE key_id = ? ON CONFLICT (key_id, kind) DO NOTHING
 """
-_DELETE_LOST_CHANGES_FLAG_SQL: Final = "DELETE FROM key_attachments WHERE kind = ? AND key_id = ?"
+_UNMARK_KEY_AS_ROLLED_BACK_SQL: Final = "DELETE FROM key_attachments WHERE kind = ? AND key_id = ?"
 
 
 class ExternalJournalCopy(Protocol):
@@ -190,11 +190,11 @@ async def _store_lost_change_batch(
     has_same_epoch = (0 if newest is None else newest.epoch) == (0 if compared is None else compared.epoch)
     if not has_same_epoch or await contains_checkpoint(transaction, missing):
         raise ConflictError("the database's change journal was modified during the check for lost changes: try again")
-    outstanding = [lost for lost in batch if not await transaction.fetch(_SELECT_IS_RECOVERED, (lost.digest,))]
+    outstanding = [lost for lost in batch if not await transaction.fetch(_IS_CHANGE_RECOVERED_SQL, (lost.digest,))]
     for lost in outstanding:
         values = (lost.digest, lost.position, lost.ordinal, lost.time, reporter, lost.content)
         await transaction.execute(_INSERT_LOST_CHANGE, values)
-        await _flag_keys_with_lost_changes(find_affected_keys(lost.content), transaction)
+        await _mark_keys_as_rolled_back(find_affected_keys(lost.content), transaction)
     return bool(outstanding)
 
 
@@ -258,8 +258,8 @@ async def _recover_change(
     await replay_change(lost.content, transaction)
     await transaction.execute(INSERT_PENDING_CHANGE, (lost.content,))
     # A key that was just put back must not be usable before its later changes, such as a revocation, are back too.
-    await _flag_keys_with_lost_changes(incomplete, transaction)
-    await _clear_lost_changes_flags(complete, transaction)
+    await _mark_keys_as_rolled_back(incomplete, transaction)
+    await _unmark_keys_as_rolled_back(complete, transaction)
 
 
 async def accept_losses(database: Database, now: int) -> int:
@@ -271,22 +271,22 @@ async def accept_losses(database: Database, now: int) -> int:
     epoch = await SqlJournal(database).start_epoch(now)
     async for page in list_lost_changes(database):
         await database.write(partial(_discard_lost_changes, page))
-    while await database.write(lambda transaction: transaction.execute(_DELETE_RECOVERED_CHANGES)):
+    while await database.write(lambda transaction: transaction.execute(_PURGE_RECOVERY_HISTORY_SQL)):
         pass
     return epoch
 
 
 async def _discard_lost_changes(page: Sequence[LostChange], transaction: Transaction) -> None:
     for lost in page:
-        await _clear_lost_changes_flags(find_affected_keys(lost.content), transaction)
+        await _unmark_keys_as_rolled_back(find_affected_keys(lost.content), transaction)
         await transaction.execute(_DELETE_LOST_CHANGE, (lost.digest,))
 
 
-async def _flag_keys_with_lost_changes(keys: Iterable[KeyId], transaction: Transaction) -> None:
+async def _mark_keys_as_rolled_back(keys: Iterable[KeyId], transaction: Transaction) -> None:
     for key_id in sorted(keys):
-        await transaction.execute(_INSERT_LOST_CHANGES_FLAG_SQL, (LOST_CHANGES_FLAG_ROW_KIND, b"", key_id))
+        await transaction.execute(_MARK_KEY_AS_ROLLED_BACK_SQL, (ROW_KIND_FOR_ROLLED_BACK_KEY, b"", key_id))
 
 
-async def _clear_lost_changes_flags(keys: Iterable[KeyId], transaction: Transaction) -> None:
+async def _unmark_keys_as_rolled_back(keys: Iterable[KeyId], transaction: Transaction) -> None:
     for key_id in sorted(keys):
-        await transaction.execute(_DELETE_LOST_CHANGES_FLAG_SQL, (LOST_CHANGES_FLAG_ROW_KIND, key_id))
+        await transaction.execute(_UNMARK_KEY_AS_ROLLED_BACK_SQL, (ROW_KIND_FOR_ROLLED_BACK_KEY, key_id))

@@ -28,7 +28,7 @@ class MeasuredDatabase(database.Database):
         """Return the metric samples for all database calls."""
         for call, durations in self._durations.items():
             yield from durations.collect_samples(metrics.DATABASE_CALL_DURATION_METRIC, self._region, call)
-            yield metrics.DATABASE_FAILURES.sample(self._failures[call], self._region, call)
+            yield metrics.DATABASE_FAILURES_METRIC.sample(self._failures[call], self._region, call)
 
     async def fetch(self, statement: str, values: Sequence[database.Value] = ()) -> database.Rows:
         """Run ``Database.fetch`` on the wrapped database."""

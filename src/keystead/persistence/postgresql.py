@@ -38,7 +38,7 @@ RETRY_TIMEOUT_SECONDS: Final = 5.0
 """How long transient failures are retried, for example while a standby takes over."""
 STATEMENT_TIMEOUT_SECONDS: Final = 3.0
 """Also the timeout for connecting. A host that has vanished sends no error."""
-NEXT_SERVER_CONNECT_DELAY_SECONDS: Final = 0.5
+SECONDS_BEFORE_TRYING_NEXT_SERVER: Final = 0.5
 """Time to wait for a connection to one server before also trying the next."""
 SCAN_TIMEOUT_SECONDS: Final = 60.0
 """Timeout for slow queries, such as one that skips millions of rows that a rotation has just rewrapped."""
@@ -70,10 +70,10 @@ class PostgresqlDatabase(database.Database):
         self._pool: Any = None
         self._servers: _PrimaryConnector | None = None
         self._grouped = WriteGrouper(self._write)
-        self._writers: asyncio.LifoQueue[_NumberedTransactionRunner] = asyncio.LifoQueue()
+        self._writers: asyncio.LifoQueue[_ExactlyOnceTransactionRunner] = asyncio.LifoQueue()
         randomness = SystemRandomness()
         for _ in range(MAX_WRITE_CONNECTIONS):
-            self._writers.put_nowait(_NumberedTransactionRunner(randomness.token(16)))
+            self._writers.put_nowait(_ExactlyOnceTransactionRunner(randomness.generate_bytes(16)))
 
     async def fetch(self, statement: str, values: Sequence[database.Value] = ()) -> database.Rows:
         """Return the rows of a query, which reads one snapshot."""
@@ -231,7 +231,7 @@ _BEGIN_REPLICATED_TRANSACTION_SQL: Final = "BEGIN; SELECT pg_logical_emit_messag
 Only a transaction that writes to the write-ahead log waits. An empty message does that without changing a table, so a
 user with read-only privileges can send it too. A standby rejects it.
 """
-_BEGIN_NUMBERED_TRANSACTION_SQL: Final = """
+_BEGIN_AND_STORE_SEQUENCE_NUMBER_SQL: Final = """
 BEGIN; INSERT INTO writers (name, number) VALUES ('\\x{0}', {1})
 ON CONFLICT (name) DO UPDATE SET number = excluded.number
 """
@@ -246,7 +246,7 @@ yet.
 """
 
 
-class _NumberedTransactionRunner:
+class _ExactlyOnceTransactionRunner:
     """Runs transactions one at a time, and stores a sequence number in the database with each.
 
     If a connection breaks between COMMIT and its response, the stored number shows whether the transaction is durable.
@@ -278,7 +278,7 @@ class _NumberedTransactionRunner:
                 settled: T = result
                 return settled
         self._number += 1
-        await connection.execute(_BEGIN_NUMBERED_TRANSACTION_SQL.format(self._name.hex(), self._number))
+        await connection.execute(_BEGIN_AND_STORE_SEQUENCE_NUMBER_SQL.format(self._name.hex(), self._number))
         try:
             result = await work(_Transaction(connection))
         except Exception as error:
@@ -406,7 +406,7 @@ def build_connect_options(url: str) -> dict[str, Any]:
     return arguments
 
 
-def has_server_list_file(url: str) -> bool:
+def url_refers_to_server_list_file(url: str) -> bool:
     """Return whether a URL has the parameter ``servers``, which names a file with one ``HOST:PORT`` per line."""
     return "servers" in parse_qs(urlsplit(url).query)
 
@@ -448,7 +448,7 @@ def _read_server_list(file: Path) -> list[str]:
         return []
 
 
-async def wait_for_server_list(url: str) -> None:
+async def wait_for_database_address(url: str) -> None:
     """Wait until the address of at least one database server is known.
 
     On a host that is joining a domain, the server list file is empty until operators approve the host.
@@ -490,7 +490,7 @@ class _PrimaryConnector:
                 if untried:
                     tried, arguments = untried.pop(0)
                     connecting[asyncio.create_task(_open_session(**arguments, **settings))] = tried
-                wait = NEXT_SERVER_CONNECT_DELAY_SECONDS if untried else None
+                wait = SECONDS_BEFORE_TRYING_NEXT_SERVER if untried else None
                 done, _ = await asyncio.wait(connecting, timeout=wait, return_when=asyncio.FIRST_COMPLETED)
                 if not done:
                     continue

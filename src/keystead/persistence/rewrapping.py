@@ -7,7 +7,7 @@ from operator import itemgetter
 from typing import Any, Final
 
 from keystead.core.domain_key_rotation import repository
-from keystead.core.failpoints import DurableStep, durable
+from keystead.core.failpoints import DurableWriteKind, mark_durable_write
 from keystead.core.journal import encode_rewrapped_key_changes
 from keystead.core.keys.record import KeyChange
 from keystead.core.protocols.module_session.rewrapping import WrappedKeyRecord
@@ -15,7 +15,7 @@ from keystead.errors import ConflictError
 from keystead.identifiers import DomainKeyId, KeyId
 from keystead.persistence.database import Database, Rows, Transaction, Value
 from keystead.persistence.journal_pending import ChangeRecorder
-from keystead.persistence.key_writer import require_writable_domain_key
+from keystead.persistence.key_writer import require_domain_key_allows_writes
 from keystead.primitives.digest import sha256
 
 _IS_KEY_SKIPPED_BY_REWRAP_SQL: Final = """
@@ -23,18 +23,18 @@ SELECT 1 FROM keys_left_behind JOIN keys ON keys.key_id = keys_left_behind.key_i
 WHERE keys_left_behind.domain_key = key_tokens.domain_key AND keys_left_behind.key_id = key_tokens.key_id
 AND keys.head_hash = keys_left_behind.head_hash
 """
-SELECT_KEYS_WITH_METADATA_TO_REWRAP: Final = (
+SELECT_KEYS_WHOSE_METADATA_NEEDS_REWRAP: Final = (
     "SELECT key_id FROM keys WHERE head_domain_key = ? AND key_id > ? ORDER BY key_id LIMIT ?"
 )
-SELECT_KEYS_WITH_MATERIAL_TO_REWRAP: Final = f"""
+SELECT_KEYS_WHOSE_MATERIAL_NEEDS_REWRAP: Final = f"""
 SELECT DISTINCT key_id FROM key_tokens
 WHERE domain_key = ? AND key_id > ? AND ({_IS_KEY_SKIPPED_BY_REWRAP_SQL}) IS NULL ORDER BY key_id LIMIT ?
 """  # noqa: S608 - a constant of ours
 """Avoids NOT EXISTS, which PostgreSQL would turn into a join that reads all of ``keys_left_behind`` for each page."""
 SELECT_KEY_IDS: Final = f"""
 SELECT key_id FROM (
-    SELECT * FROM ({SELECT_KEYS_WITH_METADATA_TO_REWRAP}) AS by_head
-    UNION SELECT * FROM ({SELECT_KEYS_WITH_MATERIAL_TO_REWRAP}) AS by_token
+    SELECT * FROM ({SELECT_KEYS_WHOSE_METADATA_NEEDS_REWRAP}) AS by_head
+    UNION SELECT * FROM ({SELECT_KEYS_WHOSE_MATERIAL_NEEDS_REWRAP}) AS by_token
 ) AS both_lists ORDER BY key_id LIMIT ?
 """  # noqa: S608 - constants of ours
 SELECT_KEYS_PAGE: Final = f"""
@@ -51,7 +51,7 @@ SELECT count(*), max(key_id) FROM (
     ORDER BY key_id LIMIT ?
 ) AS listed
 """
-KEYS_PER_COUNT_QUERY: Final = 20_000
+MAX_KEYS_COUNTED_PER_QUERY: Final = 20_000
 """Number of keys that one statement counts. PostgreSQL cancels statements that take too long."""
 SELECT_DOMAIN_KEYS_USED_BY_METADATA: Final = """
 SELECT id FROM domain_keys WHERE EXISTS (SELECT 1 FROM keys WHERE keys.head_domain_key = domain_keys.id)
@@ -91,7 +91,7 @@ AND keys.head_hash = new.column7
 
 
 @cache
-def build_replaced_keys_query(keys: int) -> str:
+def build_query_for_keys_by_metadata_hash(keys: int) -> str:
     """Return a query that selects, in one row, the IDs of the keys whose metadata record has the expected hash.
 
     ``keys`` is the number of keys to check. The query takes two parameters for each key: its ID and the expected hash.
@@ -121,7 +121,7 @@ def _build_placeholders(rows: int, *types: str) -> str:
     return ", ".join([f"({first})", *[f"({', '.join('?' * len(types))})"] * (rows - 1)])
 
 
-class SqlRemainingKeysReader(repository.RemainingKeysReader):
+class SqlKeysToRewrapReader(repository.KeysToRewrapReader):
     """Lists and counts the key records that are still under a domain key."""
 
     def __init__(self, database: Database) -> None:
@@ -137,10 +137,11 @@ class SqlRemainingKeysReader(repository.RemainingKeysReader):
     async def count_keys_under_domain_key(self, domain_key: DomainKeyId) -> repository.RemainingKeyCounts:
         """Count the keys under a domain key. Other processes may change keys during the count."""
         live = await self._count_in_batches(
-            COUNT_KEYS_TO_REWRAP_SQL, lambda after: _build_key_page_parameters(domain_key, after, KEYS_PER_COUNT_QUERY)
+            COUNT_KEYS_TO_REWRAP_SQL,
+            lambda after: _build_key_page_parameters(domain_key, after, MAX_KEYS_COUNTED_PER_QUERY),
         )
         left_behind = await self._count_in_batches(
-            COUNT_KEYS_SKIPPED_BY_REWRAP_SQL, lambda after: (domain_key, after, KEYS_PER_COUNT_QUERY)
+            COUNT_KEYS_SKIPPED_BY_REWRAP_SQL, lambda after: (domain_key, after, MAX_KEYS_COUNTED_PER_QUERY)
         )
         return repository.RemainingKeyCounts(live, left_behind)
 
@@ -149,8 +150,8 @@ class SqlRemainingKeysReader(repository.RemainingKeysReader):
 
         ``values`` receives the last key ID of the previous batch, and returns the query's parameters.
         """
-        total, count, after = 0, KEYS_PER_COUNT_QUERY, KeyId("")
-        while count == KEYS_PER_COUNT_QUERY:
+        total, count, after = 0, MAX_KEYS_COUNTED_PER_QUERY, KeyId("")
+        while count == MAX_KEYS_COUNTED_PER_QUERY:
             ((count, after),) = await self._database.scan(statement, values(after))
             total += count
         return total
@@ -172,8 +173,8 @@ class SqlRewrapWriter(repository.RewrapWriter):
         self, rotation: int, moved: Sequence[repository.RewrapOutcome], now: int
     ) -> repository.RewrapResult:
         """Store rewrapped records in one transaction, skipping keys that have changed since they were listed."""
-        with durable(DurableStep.RESEALING):
-            return await self._database.write(partial(_rewrap, rotation, moved, now, self._recorder))
+        with mark_durable_write(DurableWriteKind.RESEALING):
+            return await self._database.write(partial(_save_rewrapped_keys, rotation, moved, now, self._recorder))
 
 
 def _build_key_page_parameters(domain_key: DomainKeyId, after: KeyId, limit: int) -> tuple[Value, ...]:
@@ -186,7 +187,7 @@ def _build_key_to_rewrap(key_id: KeyId, rows: Rows) -> repository.KeyToRewrap:
     return repository.KeyToRewrap(key_id, WrappedKeyRecord(rows[0][1], tokens))
 
 
-async def _rewrap(
+async def _save_rewrapped_keys(
     rotation: int,
     moved: Sequence[repository.RewrapOutcome],
     now: int,
@@ -200,7 +201,7 @@ async def _rewrap(
     changed = [(rewrapped, rewrapped.change) for rewrapped in moved if rewrapped.change is not None]
     named = {change.head_domain_key for _, change in changed}
     for domain_key in named.union(*({token.domain_key for token in change.tokens} for _, change in changed)):
-        await require_writable_domain_key(domain_key, transaction)
+        await require_domain_key_allows_writes(domain_key, transaction)
     replaced: set[KeyId] = set()
     for begin in range(0, len(changed), KEYS_PER_SQL_STATEMENT):
         replaced |= await _replace_batch(changed[begin : begin + KEYS_PER_SQL_STATEMENT], transaction)
@@ -231,7 +232,7 @@ async def _replace_batch(
         heads += (change.head, sha256(change.head), change.head_domain_key, *owner, change.replaces)
     replaced = {outcome.listed.key_id for outcome, _ in changed}
     if await transaction.execute(build_metadata_update_sql(len(changed)), heads) != len(changed):
-        replaced = await _find_replaced_keys(changed, transaction)
+        replaced = await _find_updated_keys(changed, transaction)
     tokens: list[Any] = []
     for outcome, change in changed:
         if outcome.listed.key_id in replaced:
@@ -245,12 +246,12 @@ async def _replace_batch(
     return replaced
 
 
-async def _find_replaced_keys(
+async def _find_updated_keys(
     changed: Sequence[tuple[repository.RewrapOutcome, KeyChange]], transaction: Transaction
 ) -> set[KeyId]:
     """Return the IDs of the keys whose re-encrypted metadata is now in the database, by comparing hashes."""
     values: list[Any] = []
     for outcome, change in changed:
         values += (outcome.listed.key_id, sha256(change.head))
-    ((found,),) = await transaction.fetch(build_replaced_keys_query(len(changed)), values)
+    ((found,),) = await transaction.fetch(build_query_for_keys_by_metadata_hash(len(changed)), values)
     return set(map(KeyId, (found or "").split()))

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from keystead.core.domain_key_rotation.repository import RotationRepository, TotalDomainKeyUsage
 from keystead.core.domain_key_rotation.rotation import Rotation, RotationCause, RotationStage
-from keystead.core.failpoints import DurableStep, durable
+from keystead.core.failpoints import DurableWriteKind, mark_durable_write
 from keystead.core.protocols.module_session.rewrapping import DomainKeyUsage
 from keystead.errors import ConflictError
 from keystead.identifiers import DomainKeyId, ModuleId
@@ -57,20 +57,20 @@ class SqlRotationRepository(RotationRepository):
 
     async def begin(self, rotation: Rotation) -> None:
         """Store a new rotation. A database constraint allows only one unfinished rotation."""
-        with durable(DurableStep.ROTATION):
+        with mark_durable_write(DurableWriteKind.ROTATION):
             await self._database.write(partial(_insert_rotation, rotation))
 
     async def update(self, rotation: Rotation) -> Rotation:
         """Store the new state of a rotation; raises ConflictError if it has changed since it was read."""
-        with durable(DurableStep.ROTATION_CHANGE):
+        with mark_durable_write(DurableWriteKind.ROTATION_CHANGE):
             return await self._database.write(partial(_update_rotation, rotation))
 
     async def record_usage(self, module: ModuleId, incarnation: bytes, usages: Sequence[DomainKeyUsage]) -> None:
         """Store the domain key usage counts that a module reports for the time since its last start."""
-        with durable(DurableStep.USAGE):
-            await self._database.write(partial(_store_usage, module, incarnation, usages))
+        with mark_durable_write(DurableWriteKind.USAGE):
+            await self._database.write(partial(_save_domain_key_usage, module, incarnation, usages))
 
-    async def get_usage(self) -> Mapping[DomainKeyId, TotalDomainKeyUsage]:
+    async def get_usage_by_domain_key(self) -> Mapping[DomainKeyId, TotalDomainKeyUsage]:
         """Return the usage counts of each domain key, summed over all modules."""
         rows = await self._database.scan(SELECT_TOTAL_DOMAIN_KEY_USAGE)
         return {DomainKeyId(key): TotalDomainKeyUsage(operations, refusals) for key, operations, refusals in rows}
@@ -80,7 +80,7 @@ class SqlRotationRepository(RotationRepository):
         rows = await self._database.fetch(SELECT_DOMAIN_KEY_ADDED_TIME, (domain_key,))
         return int(rows[0][0]) if rows else 0
 
-    async def list_backup_domain_keys(self, after: int) -> Sequence[frozenset[DomainKeyId]]:
+    async def list_domain_keys_needed_by_backups(self, after: int) -> Sequence[frozenset[DomainKeyId]]:
         """Return the domain keys needed to restore each backup that was taken after this time.
 
         Backups that did not record their domain keys are skipped.
@@ -147,7 +147,7 @@ async def _insert_rotation(rotation: Rotation, transaction: Transaction) -> None
         rotation.rewrapped,
         rotation.last_rewrap,
         rotation.revision,
-        _encode_is_open_column(rotation),
+        _encode_unfinished_flag(rotation),
     )
     try:
         await transaction.execute(INSERT_ROTATION, values)
@@ -165,7 +165,7 @@ async def _update_rotation(rotation: Rotation, transaction: Transaction) -> Rota
         rotation.orders,
         int(rotation.waived),
         rotation.retired,
-        _encode_is_open_column(rotation),
+        _encode_unfinished_flag(rotation),
         rotation.number,
         rotation.revision,
     )
@@ -174,7 +174,7 @@ async def _update_rotation(rotation: Rotation, transaction: Transaction) -> Rota
     return replace(rotation, revision=rotation.revision + 1)
 
 
-async def _store_usage(
+async def _save_domain_key_usage(
     module: ModuleId, incarnation: bytes, usages: Sequence[DomainKeyUsage], transaction: Transaction
 ) -> None:
     for usage in usages:
@@ -183,6 +183,6 @@ async def _store_usage(
         )
 
 
-def _encode_is_open_column(rotation: Rotation) -> int | None:
+def _encode_unfinished_flag(rotation: Rotation) -> int | None:
     """Return 1 for an unfinished rotation, otherwise None. The column is unique, so only one can be unfinished."""
     return 1 if rotation.is_unfinished else None

@@ -9,8 +9,8 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from keystead.core.failpoints import DurableStep, durable
-from keystead.core.format_level import get_first_revision, get_last_revision, get_level_of_schema_revision
+from keystead.core.failpoints import DurableWriteKind, mark_durable_write
+from keystead.core.format_level import get_first_schema_revision, get_last_schema_revision, get_level_of_schema_revision
 from keystead.errors import OperatorError
 from keystead.persistence.database import Database, Transaction
 
@@ -76,27 +76,27 @@ def list_downgrade_scripts(installed: Sequence[str], downgrades: Sequence[Schema
     return [_DELETE_REVISION.format(installed[0]), *later] if later else []
 
 
-class SqlFormatLevelRepository:
+class SqlDataFormatLevelRepository:
     """Stores the format level of an installation, which follows from the database's oldest usable revision."""
 
     def __init__(self, database: Database) -> None:
         self._database = database
 
-    async def read_level(self) -> int:
+    async def read_data_format_level(self) -> int:
         """Return the current format level; raises RepositoryUnavailable."""
         return get_level_of_schema_revision((await self._database.fetch(SELECT_INSTALLED_REVISIONS))[0][0])
 
-    async def raise_level(self, level: int) -> None:
+    async def increase_data_format_level(self, level: int) -> None:
         """Durably raise the format level. A lower level is ignored. Raises RepositoryUnavailable."""
 
         async def finish(transaction: Transaction) -> None:
             if get_level_of_schema_revision((await transaction.fetch(SELECT_INSTALLED_REVISIONS))[0][0]) >= level:
                 return
-            await transaction.execute(_DELETE_OLDER_REVISIONS, (get_first_revision(level),))
+            await transaction.execute(_DELETE_OLDER_REVISIONS, (get_first_schema_revision(level),))
             oldest = (await transaction.fetch(SELECT_INSTALLED_REVISIONS))[0][0]
-            between = get_last_revision(level)
+            between = get_last_schema_revision(level)
             if between is not None and oldest > between:  # the version of this level, too, may still use the database
                 await transaction.execute(_INSERT_REVISION, (between,))
 
-        with durable(DurableStep.FORMAT_LEVEL):
+        with mark_durable_write(DurableWriteKind.FORMAT_LEVEL):
             await self._database.write(finish)

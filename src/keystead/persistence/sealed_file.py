@@ -12,24 +12,24 @@ from typing import Final, NamedTuple
 from keystead.core.ports import Disk, Randomness
 from keystead.errors import FormatError, SealError, UnknownSealingKey
 from keystead.primitives.digest import sha256
-from keystead.primitives.labels import Label
-from keystead.primitives.sealing import NONCE_BYTES, MessageKey, derive, unseal
+from keystead.primitives.labels import DomainSeparationLabel
+from keystead.primitives.sealing import NONCE_BYTES, MessageKey, derive_key_material, unseal
 from keystead.primitives.secret import Secret
 
 KEY_BYTES: Final = 32
 KEY_ID_BYTES: Final = 8
 MAX_GENERATION: Final = 2**62
 """Limit on the generation number of another host's file. The database stores 63 bits, and later changes need room."""
-_LOCAL_FILE_FORMAT_BYTE: Final = b"\x01"
-_SHARED_FILE_FORMAT_BYTE: Final = b"\x02"
-_KEY_ID_FILE_FORMAT_BYTE: Final = b"\x03"
+_FORMAT_BYTE_FOR_LOCAL_FILE: Final = b"\x01"
+_FORMAT_BYTE_FOR_SHARED_FILE: Final = b"\x02"
+_FORMAT_BYTE_FOR_FILE_WITH_KEY_ID: Final = b"\x03"
 _GENERATION_BYTES: Final = 8
 _HEADER_BYTES_BY_FORMAT: Final = {
-    _LOCAL_FILE_FORMAT_BYTE: 1,
-    _SHARED_FILE_FORMAT_BYTE: 1 + _GENERATION_BYTES,
-    _KEY_ID_FILE_FORMAT_BYTE: 1 + KEY_ID_BYTES + _GENERATION_BYTES,
+    _FORMAT_BYTE_FOR_LOCAL_FILE: 1,
+    _FORMAT_BYTE_FOR_SHARED_FILE: 1 + _GENERATION_BYTES,
+    _FORMAT_BYTE_FOR_FILE_WITH_KEY_ID: 1 + KEY_ID_BYTES + _GENERATION_BYTES,
 }
-FINGERPRINT_BYTES: Final = _HEADER_BYTES_BY_FORMAT[_KEY_ID_FILE_FORMAT_BYTE] + NONCE_BYTES
+FINGERPRINT_BYTES: Final = _HEADER_BYTES_BY_FORMAT[_FORMAT_BYTE_FOR_FILE_WITH_KEY_ID] + NONCE_BYTES
 """Number of leading bytes that identify a sealed file uniquely, because they include the random nonce."""
 
 
@@ -54,14 +54,16 @@ def list_key_file_names(name: str) -> tuple[str, str]:
 def derive_key_id(key: Secret) -> bytes:
     """Derive the key ID that the header of a format 3 sealed file contains."""
     found = bytearray(KEY_ID_BYTES)
-    derive(key.view, Label.SEALING_KEY_ID, b"", found)
+    derive_key_material(key.view, DomainSeparationLabel.SEALING_KEY_ID, b"", found)
     return bytes(found)
 
 
 class SealedFile:
     """The encrypted file ``NAME.sealed`` and its sealing key."""
 
-    def __init__(self, disk: Disk, name: str, label: Label, randomness: Randomness, *, keyed: bool = False) -> None:
+    def __init__(
+        self, disk: Disk, name: str, label: DomainSeparationLabel, randomness: Randomness, *, keyed: bool = False
+    ) -> None:
         """Open the file, and create its encryption key if neither exists yet.
 
         A new file gets format 3 if ``keyed``; an existing one keeps its format until its key is replaced. Raises
@@ -79,10 +81,10 @@ class SealedFile:
         """Called with each new file, and its generation or 0, before it is stored. If it raises, nothing changes."""
         self.validate: Callable[[bytes], object] = lambda _content: None
         """Called with the content of each file from another host. If it raises, nothing changes."""
-        if self.sealed is None and not any(map(disk.read, list_key_file_names(name))):
+        if self.ciphertext is None and not any(map(disk.read, list_key_file_names(name))):
             with Secret.random(KEY_BYTES, randomness) as key:
                 disk.write(format_key_file_name(name), bytes(key.view))
-        self.read_sealed_and_key()
+        self.read_ciphertext_and_key()
 
     @property
     def key(self) -> Secret:
@@ -90,46 +92,46 @@ class SealedFile:
 
         Raises SealError if the key is missing, and FormatError if the key or the file is damaged.
         """
-        return self.read_sealed_and_key()[1]
+        return self.read_ciphertext_and_key()[1]
 
-    def read_sealed_and_key(self) -> tuple[bytes | None, Secret]:
+    def read_ciphertext_and_key(self) -> tuple[bytes | None, Secret]:
         """Return the encrypted bytes of the file, and the key that decrypts them.
 
         Raises SealError if the key is missing, and FormatError if the key or the file is damaged.
         """
         while True:
-            sealed = self.sealed
+            sealed = self.ciphertext
             try:
-                return sealed, self.get_key_for(sealed)
+                return sealed, self.get_decryption_key(sealed)
             except UnknownSealingKey:
-                if self.sealed == sealed:  # otherwise another process has replaced both meanwhile
+                if self.ciphertext == sealed:  # otherwise another process has replaced both meanwhile
                     raise
 
     @property
     def changed(self) -> bool:
         """Whether the file has changed since the last ``read`` or ``save``."""
-        return self.sealed != self._last_content
+        return self.ciphertext != self._last_content
 
     @property
-    def sealed(self) -> bytes | None:
+    def ciphertext(self) -> bytes | None:
         """The encrypted bytes of the file; None if it does not exist yet."""
         return self._disk.read(format_sealed_file_name(self._name))
 
     def uses_key_id_format(self, sealed: bytes | None) -> bool:
         """Whether the file has a key ID in its header (format 3), or will have one when it is created."""
-        return self._keyed if sealed is None else sealed[:1] == _KEY_ID_FILE_FORMAT_BYTE
+        return self._keyed if sealed is None else sealed[:1] == _FORMAT_BYTE_FOR_FILE_WITH_KEY_ID
 
     def read(self) -> bytes | None:
         """Return the decrypted content, or None if the file does not exist yet.
 
         Raises SealError or FormatError if the file was tampered with.
         """
-        sealed = self.read_sealed()
+        sealed = self.read_ciphertext()
         return None if sealed is None else self.unseal(sealed)
 
-    def read_sealed(self) -> bytes | None:
+    def read_ciphertext(self) -> bytes | None:
         """Return the encrypted file and cache its key. ``changed`` is then false until the file is next modified."""
-        self._last_content, _ = self.read_sealed_and_key()
+        self._last_content, _ = self.read_ciphertext_and_key()
         return self._last_content
 
     def unseal(self, sealed: bytes) -> bytes:
@@ -138,7 +140,7 @@ class SealedFile:
         Raises UnknownSealingKey if this host does not have the file's key. Raises SealError or FormatError if the bytes
         were tampered with.
         """
-        return unseal_file(sealed, self.get_key_for(sealed), self._label)
+        return unseal_file(sealed, self.get_decryption_key(sealed), self._label)
 
     def parse_generation(self, sealed: bytes | None) -> int:
         """Return the generation of a sealed file, without authentication; 0 if it has none. Raises FormatError."""
@@ -150,7 +152,7 @@ class SealedFile:
 
     def seal_next_generation(self, content: bytes) -> bytes:
         """Encrypt content as the next generation of the file, without writing it."""
-        before = self.sealed
+        before = self.ciphertext
         return self.seal(
             content,
             self._compute_next_generation(self.parse_generation(before), is_keyed=self.uses_key_id_format(before)),
@@ -158,10 +160,10 @@ class SealedFile:
 
     def is_sealed_under(self, key: Secret) -> bool:
         """Whether the file is encrypted under this key, according to the key ID in its header."""
-        sealed = self.sealed
+        sealed = self.ciphertext
         return (
             sealed is not None
-            and sealed[:1] == _KEY_ID_FILE_FORMAT_BYTE
+            and sealed[:1] == _FORMAT_BYTE_FOR_FILE_WITH_KEY_ID
             and _extract_header(sealed)[1 : 1 + KEY_ID_BYTES] == derive_key_id(key)
         )
 
@@ -174,26 +176,34 @@ class SealedFile:
         An interrupted call leaves a readable file with either the old or the new content. After such an interruption,
         call ``destroy_old_key``.
         """
-        before, key = self.sealed, key or Secret.random(KEY_BYTES, self._randomness)
+        before, key = self.ciphertext, key or Secret.random(KEY_BYTES, self._randomness)
         generation = self._compute_next_generation(max(self.parse_generation(before), after), is_keyed=True)
         self._disk.write(self._find_spare_key_file(), bytes(key.view))
         self.save_sealed(
-            self._seal(content, key, _KEY_ID_FILE_FORMAT_BYTE + derive_key_id(key) + _encode_generation(generation))
+            self._seal(
+                content,
+                key,
+                _FORMAT_BYTE_FOR_FILE_WITH_KEY_ID + derive_key_id(key) + _encode_file_version_number(generation),
+            )
         )
         self.destroy_old_key()
 
     def seal(self, content: bytes, generation: int, new_key: Secret | None = None) -> bytes:
         """Encrypt content as a sealed file with this generation number (0 for none), under the current or a new key."""
-        before = self.sealed
-        key = new_key or self.get_key_for(before)
+        before = self.ciphertext
+        key = new_key or self.get_decryption_key(before)
         if new_key is not None or self.uses_key_id_format(before):
             return self._seal(
-                content, key, _KEY_ID_FILE_FORMAT_BYTE + derive_key_id(key) + _encode_generation(generation)
+                content,
+                key,
+                _FORMAT_BYTE_FOR_FILE_WITH_KEY_ID + derive_key_id(key) + _encode_file_version_number(generation),
             )
         return self._seal(
             content,
             key,
-            _SHARED_FILE_FORMAT_BYTE + _encode_generation(generation) if generation else _LOCAL_FILE_FORMAT_BYTE,
+            _FORMAT_BYTE_FOR_SHARED_FILE + _encode_file_version_number(generation)
+            if generation
+            else _FORMAT_BYTE_FOR_LOCAL_FILE,
         )
 
     def replace_from_peer(self, sealed: bytes, key: Secret | None = None) -> None:
@@ -201,7 +211,7 @@ class SealedFile:
 
         The file then counts as changed. Raises SealError or FormatError, and changes nothing, if it cannot be opened.
         """
-        self.validate(unseal_file(sealed, key or self.get_key_for(sealed), self._label))
+        self.validate(unseal_file(sealed, key or self.get_decryption_key(sealed), self._label))
         if self.parse_generation(sealed) >= MAX_GENERATION:
             raise FormatError(
                 f"the encrypted file from another host was rejected: its generation number "
@@ -239,18 +249,18 @@ class SealedFile:
         self._last_content = sealed
 
     def _seal(self, content: bytes, key: Secret, header: bytes) -> bytes:
-        nonce = self._randomness.token(NONCE_BYTES)
+        nonce = self._randomness.generate_bytes(NONCE_BYTES)
         # Unlike +, join releases the interpreter lock while it copies a large file.
         return b"".join((header, nonce, *MessageKey(key.view, self._label, nonce).seal_in_parts(content, header)))
 
     def _find_spare_key_file(self) -> str:
         """Return the name of the key file that is not currently in use."""
-        current = self.get_key_for(self.sealed)
+        current = self.get_decryption_key(self.ciphertext)
         first, second = list_key_file_names(self._name)
         with_current = self._read_key(first)
         return second if with_current is not None and derive_key_id(with_current) == derive_key_id(current) else first
 
-    def get_key_for(self, sealed: bytes | None) -> Secret:
+    def get_decryption_key(self, sealed: bytes | None) -> Secret:
         """Return the key of a sealed file; raises UnknownSealingKey, SealError, FormatError."""
         wanted_id = (
             b""
@@ -286,7 +296,7 @@ class SealedFile:
 
 def has_key_id(sealed: bytes) -> bool:
     """Whether a sealed file has format 3, whose header has the id of its key."""
-    return sealed[:1] == _KEY_ID_FILE_FORMAT_BYTE
+    return sealed[:1] == _FORMAT_BYTE_FOR_FILE_WITH_KEY_ID
 
 
 def compute_fingerprint(sealed: bytes) -> bytes:
@@ -297,7 +307,7 @@ def compute_fingerprint(sealed: bytes) -> bytes:
     return sha256(sealed[:FINGERPRINT_BYTES])
 
 
-def unseal_file(sealed: bytes, key: Secret, label: Label) -> bytes:
+def unseal_file(sealed: bytes, key: Secret, label: DomainSeparationLabel) -> bytes:
     """Decrypt the bytes of a sealed file.
 
     Raises SealError or FormatError if they are damaged or were not encrypted under this key.
@@ -332,5 +342,5 @@ def _extract_header(sealed: bytes) -> bytes:
     return sealed[:size]
 
 
-def _encode_generation(generation: int) -> bytes:
+def _encode_file_version_number(generation: int) -> bytes:
     return generation.to_bytes(_GENERATION_BYTES, "big")

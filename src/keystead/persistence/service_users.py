@@ -4,7 +4,7 @@ from collections.abc import Collection, Mapping
 from pathlib import Path
 from typing import Final
 
-from keystead.core.protocols.introductions import DATABASE_CLIENT_USER
+from keystead.core.protocols.introductions import POSTGRESQL_USER_NAME
 
 DATABASE_OWNER_SERVICE: Final = "coordinator"
 """The coordinator upgrades the schema, so it acts as the owner of the database."""
@@ -32,20 +32,20 @@ PRIVILEGES_BY_SERVICE: Final[Mapping[str, Mapping[str, str]]] = {
 }
 """The privileges of each other service, by table."""
 DATABASE_SERVICES: Final = (DATABASE_OWNER_SERVICE, *PRIVILEGES_BY_SERVICE)
-REQUIRED_DATABASE_SERVICES: Final = frozenset(DATABASE_SERVICES) - {"kmip"}
+SERVICES_THAT_ALWAYS_NEED_DATABASE_USER: Final = frozenset(DATABASE_SERVICES) - {"kmip"}
 """Every host has database client certificates for these services. The KMIP service gets one when it is set up."""
 _SERVICES_THAT_READ_FROM_STANDBYS: Final = ("cryptography", "storage", "kmip")
 """These services compare the servers' WAL positions, which only members of ``pg_read_all_stats`` can see."""
 
 CREDENTIALS_DIRECTORY: Final = "users"
 """Next to the server list file. Holds each service's certificate and key, readable only by that service."""
-SERVICE_USERS_ACTIVE_MARKER_FILE: Final = "users-active"
+FLAG_FILE_FOR_PER_SERVICE_USERS: Final = "users-active"
 """Next to the server list file. The database agent creates it once all servers accept these certificates."""
 
 
 def format_user_name(service: str) -> str:
     """Return the database user of a service, which is also the common name of its certificate."""
-    return f"{DATABASE_CLIENT_USER}_{service}"
+    return f"{POSTGRESQL_USER_NAME}_{service}"
 
 
 def locate_credentials(public_directory: Path, service: str) -> Path:
@@ -66,7 +66,7 @@ def find_service_database_user(servers_file: Path, shared_certificate: Path) -> 
     so that switching to per-service users needs no configuration change.
     """
     service, public_directory = shared_certificate.parent.name, servers_file.parent
-    if service not in DATABASE_SERVICES or not (public_directory / SERVICE_USERS_ACTIVE_MARKER_FILE).exists():
+    if service not in DATABASE_SERVICES or not (public_directory / FLAG_FILE_FOR_PER_SERVICE_USERS).exists():
         return None
     return format_user_name(service), locate_credentials(public_directory, service)
 
@@ -81,7 +81,7 @@ def build_grant_script(tables: Collection[str]) -> str:
         for user in map(format_user_name, DATABASE_SERVICES)
     ]
     owner = format_user_name(DATABASE_OWNER_SERVICE)
-    statements += [f"GRANT {DATABASE_CLIENT_USER} TO {owner}", f"ALTER USER {owner} SET role = {DATABASE_CLIENT_USER}"]
+    statements += [f"GRANT {POSTGRESQL_USER_NAME} TO {owner}", f"ALTER USER {owner} SET role = {POSTGRESQL_USER_NAME}"]
     statements += [
         f"GRANT pg_read_all_stats TO {format_user_name(service)}" for service in _SERVICES_THAT_READ_FROM_STANDBYS
     ]

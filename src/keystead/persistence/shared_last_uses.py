@@ -5,24 +5,24 @@ from typing import Final
 from keystead.persistence.database import Database, Transaction
 
 LAST_USED_ROW_NAME: Final = "last-used"
-_SELECT_ROW: Final = "SELECT generation, content FROM registers WHERE name = ?"
-_COMPARE_AND_SWAP_ROW_SQL: Final = """
+_SELECT_CREDENTIAL_USAGE_TIMES: Final = "SELECT generation, content FROM registers WHERE name = ?"
+_UPSERT_CREDENTIAL_USAGE_TIMES: Final = """
 INSERT INTO registers (name, generation, content) VALUES (?, ?, ?) ON CONFLICT (name) DO UPDATE
 SET generation = excluded.generation, content = excluded.content WHERE registers.generation = ?"""
-_GENERATION_MODULUS: Final = 2**62
+_ROW_VERSION_WRAPAROUND_LIMIT: Final = 2**62
 """Generation numbers wrap around, so that even a tampered, very large one cannot overflow and block later writes."""
 
 
-async def read_last_used_times(database: Database) -> tuple[int, bytes | None]:
+async def read_credential_usage_times(database: Database) -> tuple[int, bytes | None]:
     """Return the version number and content of the row in which hosts share when credentials were last used.
 
     Returns 0 and None if there is no such row. Raises RepositoryError.
     """
-    rows = await database.fetch(_SELECT_ROW, (LAST_USED_ROW_NAME,))
+    rows = await database.fetch(_SELECT_CREDENTIAL_USAGE_TIMES, (LAST_USED_ROW_NAME,))
     return (rows[0][0], rows[0][1]) if rows else (0, None)
 
 
-async def replace_last_used_times(database: Database, generation: int, content: bytes) -> None:
+async def replace_credential_usage_times(database: Database, generation: int, content: bytes) -> None:
     """Replace the database row in which hosts share when credentials were last used.
 
     ``generation`` is the row's version number when it was read. If another host has changed the row since, nothing is
@@ -31,7 +31,8 @@ async def replace_last_used_times(database: Database, generation: int, content: 
 
     async def write(transaction: Transaction) -> None:
         await transaction.execute(
-            _COMPARE_AND_SWAP_ROW_SQL, (LAST_USED_ROW_NAME, (generation + 1) % _GENERATION_MODULUS, content, generation)
+            _UPSERT_CREDENTIAL_USAGE_TIMES,
+            (LAST_USED_ROW_NAME, (generation + 1) % _ROW_VERSION_WRAPAROUND_LIMIT, content, generation),
         )
 
     await database.write(write)  # no failpoint: nothing depends on this write, and the next round repeats it

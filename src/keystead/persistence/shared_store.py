@@ -8,7 +8,7 @@ the database again.
 from collections.abc import Callable
 from typing import Final
 
-from keystead.core.failpoints import DurableStep, durable
+from keystead.core.failpoints import DurableWriteKind, mark_durable_write
 from keystead.errors import ConflictError, StateMismatch
 from keystead.persistence.database import Database, Transaction
 from keystead.persistence.sealed_file import SealedFile
@@ -16,20 +16,22 @@ from keystead.persistence.sealed_file import SealedFile
 IDENTITY_STORE_NAME: Final = "credentials"
 KEY_STORE_REGISTRY_NAME: Final = "key-stores"
 """The names of the sealed stores in the database."""
-SELECT_STORE: Final = "SELECT content FROM registers WHERE name = ?"
-_UPSERT_STORE: Final = """
+SELECT_ENCRYPTED_FILE_SQL: Final = "SELECT content FROM registers WHERE name = ?"
+_UPSERT_ENCRYPTED_FILE_SQL: Final = """
 INSERT INTO registers (name, generation, content) VALUES (?, ?, ?) ON CONFLICT (name) DO UPDATE
 SET generation = excluded.generation, content = excluded.content"""
-UPSERT_STORE_IF_NEWER: Final = f"{_UPSERT_STORE} WHERE registers.generation < excluded.generation"
+UPSERT_ENCRYPTED_FILE_IF_NEWER_SQL: Final = (
+    f"{_UPSERT_ENCRYPTED_FILE_SQL} WHERE registers.generation < excluded.generation"
+)
 
 
 async def fetch_sealed_store(database: Database, name: str) -> bytes | None:
     """Return the database's copy of an encrypted store, such as the identity store; None if there is none."""
-    rows = await database.fetch(SELECT_STORE, (name,))
+    rows = await database.fetch(SELECT_ENCRYPTED_FILE_SQL, (name,))
     return rows[0][0] if rows else None
 
 
-class SharedStore:
+class EncryptedFileSynchronizer:
     """An encrypted store that hosts share through the database. The database sees only ciphertext."""
 
     def __init__(
@@ -61,14 +63,14 @@ class SharedStore:
         only another host has that copy's key. Raises RepositoryError if the database fails.
         """
         stored = await fetch_sealed_store(self._database, self._name)
-        own = self._file.sealed
+        own = self._file.ciphertext
         if (
             stored is not None
             and stored != own
             and self._file.parse_generation(stored) >= self._file.parse_generation(own)
         ):
             self._reconcile(stored)
-            own = self._file.sealed
+            own = self._file.ciphertext
         stored_generation, own_generation = self._file.parse_generation(stored), self._file.parse_generation(own)
         if stored is not None and stored_generation > own_generation:
             self._file.replace_from_peer(stored)
@@ -95,14 +97,15 @@ class SharedStore:
 
         async def work(transaction: Transaction) -> None:
             if await transaction.execute(
-                _UPSERT_STORE if force else UPSERT_STORE_IF_NEWER, (self._name, generation, sealed)
+                _UPSERT_ENCRYPTED_FILE_SQL if force else UPSERT_ENCRYPTED_FILE_IF_NEWER_SQL,
+                (self._name, generation, sealed),
             ):
                 return
-            rows = await transaction.fetch(SELECT_STORE, (self._name,))
+            rows = await transaction.fetch(SELECT_ENCRYPTED_FILE_SQL, (self._name,))
             if rows[0][0] != sealed:  # otherwise an earlier attempt stored it, but its response was lost
                 raise ConflictError(f"another host has changed the {self._name} data in the database")
 
-        with durable(DurableStep.REGISTER):
+        with mark_durable_write(DurableWriteKind.REGISTER):
             await self._database.write(work)
 
     async def _publish_first_generation(self, own: bytes) -> None:

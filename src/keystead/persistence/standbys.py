@@ -9,7 +9,7 @@ from contextlib import suppress
 from typing import Final
 
 from keystead.core.ports import Clock
-from keystead.core.standbys import ServerTracker, WalPosition
+from keystead.core.standbys import ReplicationLagTracker, WalPosition
 from keystead.errors import RepositoryUnavailable
 from keystead.persistence.database import Queries, Rows, Value
 from keystead.persistence.key_reader import SqlKeyReader
@@ -42,7 +42,7 @@ class PostgresqlStandbys(Queries):
         self._database = database
         self._primary = primary
         self._clock = clock
-        self._servers = ServerTracker(max_lag_seconds)
+        self._servers = ReplicationLagTracker(max_lag_seconds)
         self._databases_by_url: dict[str, PostgresqlDatabase] = {}
         self._connected_primary: str | None = None
         """The primary that the database's connection pool is connected to."""
@@ -118,11 +118,11 @@ class PostgresqlStandbys(Queries):
                 queried_at = self._clock.monotonic()
                 with suppress(RepositoryUnavailable):
                     (response,) = await server.fetch(_SELECT_WAL_POSITION)
-                    self._servers.record_position(url, WalPosition(*response), queried_at, self._clock.monotonic())
+                    self._servers.update_wal_position(url, WalPosition(*response), queried_at, self._clock.monotonic())
                 await asyncio.sleep(POLL_INTERVAL_SECONDS)
         finally:
             del self._databases_by_url[url]
-            self._servers.retain_only(self._databases_by_url)
+            self._servers.forget_servers_not_in(self._databases_by_url)
             server.terminate()
 
     def _choose_servers(self) -> Sequence[str | None]:

@@ -53,7 +53,7 @@ def read_client_certificate(content: bytes) -> tuple[bytes, int]:
         purposes = [item.value for item in certificate.extensions if isinstance(item.value, x509.ExtendedKeyUsage)]
         usages = [item.value for item in certificate.extensions if isinstance(item.value, x509.KeyUsage)]
         key, der = certificate.public_key(), certificate.public_bytes(Encoding.DER)
-        _read_names(der)  # the library parses names only when they are used
+        _read_subject_and_issuer(der)  # the library parses names only when they are used
         expires = int(certificate.not_valid_after_utc.timestamp()) * 1000
     except Exception:  # noqa: BLE001 - the library raises several kinds of exceptions for malformed input
         raise FormatError("expected a certificate in PEM or DER format") from None
@@ -72,11 +72,11 @@ def has_subject_issuer_conflict(first: bytes, second: bytes) -> bool:
     OpenSSL looks up issuers by name. Suppose that certificate A is issued by a CA, and that certificate B has that CA's
     name as its subject. If both are trust anchors, OpenSSL verifies A with B's key, and handshakes with A fail.
     """
-    names = _read_names(first), _read_names(second)
+    names = _read_subject_and_issuer(first), _read_subject_and_issuer(second)
     return any(subject != issuer == other for (subject, issuer), (other, _) in (names, names[::-1]))
 
 
-def _read_names(der: bytes) -> tuple[str, ...]:
+def _read_subject_and_issuer(der: bytes) -> tuple[str, ...]:
     """Return the subject and the issuer, without the differences in case and spacing that OpenSSL ignores."""
     certificate = x509.load_der_x509_certificate(der)
     # Sorted, because OpenSSL also ignores the order within a part that has several values.

@@ -11,7 +11,7 @@ from cryptography.hazmat.primitives.hmac import HMAC
 
 from keystead.errors import SignatureError
 from keystead.primitives.customer_algorithms import get_hash_algorithm
-from keystead.primitives.labels import Label
+from keystead.primitives.labels import DomainSeparationLabel
 from keystead.primitives.secret import Buffer
 
 SHA256_BYTES: Final = 32
@@ -25,7 +25,7 @@ def sha256(first: Buffer = b"", *others: Buffer) -> bytes:
     return digest.digest()
 
 
-def hash_with_label(label: Label, *parts: Buffer) -> bytes:
+def hash_with_label(label: DomainSeparationLabel, *parts: Buffer) -> bytes:
     """Return the SHA-256 of a label and a list of parts.
 
     Each part has a 32-bit length prefix, so lists are unambiguous.

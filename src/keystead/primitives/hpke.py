@@ -28,9 +28,9 @@ _suite: Final = Suite(KEM.MLKEM768_X25519, KDF.HKDF_SHA256, AEAD.AES_256_GCM)
 class RecipientKey:
     """A private key that messages are sealed to. Holds its secret until it is wiped."""
 
-    __slots__ = ("_private", "_secret", "public")
+    __slots__ = ("_private", "_secret", "public_key")
 
-    public: bytes
+    public_key: bytes
     """The public key, for ``encrypt_to_public_key``."""
 
     def __init__(self, secret: Secret) -> None:
@@ -39,7 +39,7 @@ class RecipientKey:
         x25519 = X25519PrivateKey.from_private_bytes(secret.view[_MLKEM_SEED_BYTES:])
         self._private = MLKEM768X25519PrivateKey(mlkem, x25519)
         self._secret = secret
-        self.public = mlkem.public_key().public_bytes_raw() + x25519.public_key().public_bytes_raw()
+        self.public_key = mlkem.public_key().public_bytes_raw() + x25519.public_key().public_bytes_raw()
 
     def __repr__(self) -> str:
         return "<RecipientKey>"
@@ -48,7 +48,7 @@ class RecipientKey:
     def generate(cls, randomness: RandomSource) -> "RecipientKey":
         """Generate a key and run a pairwise consistency test; raises SealError if the test fails."""
         key = cls(Secret.random(PRIVATE_KEY_BYTES, randomness))
-        with key.open(b"", seal_to(key.public, b"", bytes(2))):
+        with key.open(b"", encrypt_to_public_key(key.public_key, b"", bytes(2))):
             return key
 
     @classmethod
@@ -69,14 +69,14 @@ class RecipientKey:
         so such a plaintext could not be erased from memory.
         """
         try:
-            return Secret.from_library_bytes(_suite.decrypt(sealed, self._private, info))
+            return Secret.from_bytes_erasing_original(_suite.decrypt(sealed, self._private, info))
         except (InvalidTag, ValueError):
             raise SealError(
                 "cannot decrypt the message: it was altered, or sealed to a different key or for a different purpose"
             ) from None
 
 
-def seal_to(public: bytes, info: bytes, plaintext: Buffer) -> bytes:
+def encrypt_to_public_key(public: bytes, info: bytes, plaintext: Buffer) -> bytes:
     """Encrypt ``plaintext`` to an HPKE public key; raises FormatError if the key is invalid.
 
     The result consists of the encapsulated key, the ciphertext and the tag. ``info`` binds the message to its purpose.

@@ -17,14 +17,14 @@ from keystead.errors import FormatError, SealError
 
 AES_BLOCK_BYTES: Final = 16
 AES_KEY_SIZES_BYTES: Final = (16, 24, 32)
-_PADDING: Final = PKCS7(AES_BLOCK_BYTES * 8)
+_AES_PKCS7_PADDING: Final = PKCS7(AES_BLOCK_BYTES * 8)
 _RSA_PUBLIC_EXPONENT: Final = 65_537
 
 
 def encrypt_blocks(key: bytes, iv: bytes | None, plaintext: bytes, *, padded: bool) -> bytes:
     """Encrypt with CBC, or with ECB if there is no IV. Without padding, the plaintext must be whole blocks."""
     if padded:
-        padder = _PADDING.padder()
+        padder = _AES_PKCS7_PADDING.padder()
         plaintext = padder.update(plaintext) + padder.finalize()
     encryptor = _create_block_cipher(key, iv).encryptor()
     return encryptor.update(plaintext) + encryptor.finalize()
@@ -36,7 +36,7 @@ def decrypt_blocks(key: bytes, iv: bytes | None, ciphertext: bytes, *, padded: b
     plaintext = decryptor.update(ciphertext) + decryptor.finalize()
     if not padded:
         return plaintext
-    unpadder = _PADDING.unpadder()
+    unpadder = _AES_PKCS7_PADDING.unpadder()
     try:
         return unpadder.update(plaintext) + unpadder.finalize()
     except ValueError:

@@ -7,7 +7,7 @@ other. Labels are never reused; a changed meaning gets a new version (``v2``).
 from enum import Enum
 
 
-class Label(bytes, Enum):
+class DomainSeparationLabel(bytes, Enum):
     """The purpose of a key, MAC, signature or sealed message."""
 
     ACCOUNT_END = b"keystead/v1/account-end"

@@ -6,23 +6,23 @@ Only the security module may import this file (M18).
 from cryptography.exceptions import InvalidTag
 
 from keystead.errors import SealError
-from keystead.primitives.labels import Label
+from keystead.primitives.labels import DomainSeparationLabel
 from keystead.primitives.sealing import OVERHEAD_BYTES, TAG_BYTES, Key, MessageKey, derive_message_key, encode_gcm_nonce
 from keystead.primitives.secret import Buffer, Secret, wipe
 
 
-def open_key(key: Key, label: Label, nonce: bytes, sealed: Buffer, aad: bytes) -> Secret:
+def decrypt_secret(key: Key, label: DomainSeparationLabel, nonce: bytes, sealed: Buffer, aad: bytes) -> Secret:
     """Decrypt ``sealed``, and return the plaintext as a ``Secret`` that can be wiped; raises SealError."""
     secret = Secret.zeros(max(0, len(sealed) - OVERHEAD_BYTES))
     try:
-        open_into(derive_message_key(key, label, nonce), sealed, aad, secret.view)
+        decrypt_into_buffer(derive_message_key(key, label, nonce), sealed, aad, secret.view)
     except SealError:
         secret.wipe()
         raise
     return secret
 
 
-def open_into(key: MessageKey, sealed: Buffer, aad: bytes, out: memoryview, number: int = 0) -> int:
+def decrypt_into_buffer(key: MessageKey, sealed: Buffer, aad: bytes, out: memoryview, number: int = 0) -> int:
     """Decrypt to the start of ``out``, and return the size of the plaintext.
 
     ``out`` needs at least the size of ``sealed`` minus OVERHEAD_BYTES. Raises SealError; no plaintext is left in

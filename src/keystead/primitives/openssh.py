@@ -22,8 +22,8 @@ from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption,
 
 from keystead.errors import FormatError, SignatureError
 from keystead.primitives.digest import Mac
-from keystead.primitives.labels import Label
-from keystead.primitives.sealing import derive
+from keystead.primitives.labels import DomainSeparationLabel
+from keystead.primitives.sealing import derive_key_material
 from keystead.primitives.secret import RandomSource, Secret
 
 KeyType = Literal["ssh-ed25519", "sk-ssh-ed25519@openssh.com"]
@@ -142,15 +142,15 @@ class OperatorPublicKey(msgspec.Struct, frozen=True, kw_only=True):
 class OperatorKey:
     """An operator's private key from a file. It stays in memory as long as the object."""
 
-    __slots__ = ("_key", "comment", "public")
+    __slots__ = ("_key", "comment", "public_key")
 
-    public: OperatorPublicKey
+    public_key: OperatorPublicKey
 
     def __init__(self, key: Ed25519PrivateKey, comment: str) -> None:
         """Use ``generate`` or ``load``."""
         self._key = key
         self.comment = comment
-        self.public = OperatorPublicKey(kind=ED25519_KEY_TYPE, ed25519=key.public_key().public_bytes_raw())
+        self.public_key = OperatorPublicKey(kind=ED25519_KEY_TYPE, ed25519=key.public_key().public_bytes_raw())
 
     def __repr__(self) -> str:
         return f"<OperatorKey {self.comment!r}>"
@@ -186,27 +186,27 @@ class OperatorKey:
     @property
     def ed25519(self) -> bytes:
         """The raw public key, 32 bytes."""
-        return self.public.ed25519
+        return self.public_key.ed25519
 
     @property
-    def public_line(self) -> str:
+    def openssh_public_key(self) -> str:
         """The line of the ``.pub`` file, without a line feed."""
-        return self.public.to_line(self.comment)
+        return self.public_key.to_line(self.comment)
 
     def sign(self, namespace: str, message: bytes) -> bytes:
         """Return an SSHSIG signature without armor. The namespace, which must not be empty, names its purpose."""
-        wire = encode_ssh_string(self.public.kind.encode()) + encode_ssh_string(
+        wire = encode_ssh_string(self.public_key.kind.encode()) + encode_ssh_string(
             self._key.sign(build_signed_data(namespace, message))
         )
-        return encode_sshsig(self.public, namespace, wire)
+        return encode_sshsig(self.public_key, namespace, wire)
 
-    def derive_mac(self, label: Label) -> Mac:
+    def derive_mac(self, label: DomainSeparationLabel) -> Mac:
         """Return an HMAC object whose key is derived from this private key and ``label``."""
         with Secret.zeros(_ED25519_KEY_BYTES) as key:
-            derive(self._key.private_bytes_raw(), label, b"", key.view)
+            derive_key_material(self._key.private_bytes_raw(), label, b"", key.view)
             return Mac(key.view)
 
-    def sign_ed25519(self, label: Label, message: bytes) -> bytes:
+    def sign_ed25519(self, label: DomainSeparationLabel, message: bytes) -> bytes:
         """Return the raw 64-byte Ed25519 signature of ``label || 0x00 || message``."""
         return self._key.sign(label.value + b"\x00" + message)
 

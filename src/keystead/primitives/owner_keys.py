@@ -11,7 +11,7 @@ from keystead.errors import FormatError, SealError
 from keystead.primitives.customer_algorithms import get_oaep_padding
 
 _PEM_MARKER: Final = b"-----BEGIN "
-_SUSPENSION_WRAPPING_ALGORITHM: Final = "RSAES_OAEP_SHA_256"
+_RSA_WRAPPING_ALGORITHM: Final = "RSAES_OAEP_SHA_256"
 
 
 def convert_public_key_to_der(encoded: bytes) -> bytes:
@@ -45,6 +45,6 @@ def decrypt_suspension_key(private_key: bytes, lock: bytes, read_passphrase: Cal
     if not isinstance(key, rsa.RSAPrivateKey):
         raise FormatError("the key is not an RSA key")
     try:
-        return key.decrypt(lock, get_oaep_padding(_SUSPENSION_WRAPPING_ALGORITHM))
+        return key.decrypt(lock, get_oaep_padding(_RSA_WRAPPING_ALGORITHM))
     except ValueError:
         raise SealError("this private key does not match the public key that was used to suspend the KMS key") from None

@@ -219,13 +219,13 @@ def _load_untrusted_key(spec: str, encoded: Buffer) -> object:
     """
     key = load_der_private_key(encoded, None, unsafe_skip_rsa_key_validation=True)
     if isinstance(key, rsa.RSAPrivateKey) and key.key_size == RSA_BITS.get(spec):
-        if max(map(len, _locate_primes(encoded))) > key.key_size // 16 + 1:
+        if max(map(len, _find_byte_ranges_of_rsa_primes(encoded))) > key.key_size // 16 + 1:
             raise FormatError("not a valid RSA private key: it has primes of the wrong size")
         return load_der_private_key(encoded, None)
     return key
 
 
-def _locate_primes(encoded: Buffer) -> tuple[range, range]:
+def _find_byte_ranges_of_rsa_primes(encoded: Buffer) -> tuple[range, range]:
     """Return the byte ranges of the two primes in a PKCS #8 RSA private key (RFC 8017, section A.1.2).
 
     The caller must already have parsed the key successfully.

@@ -19,7 +19,7 @@ class SystemRandomness:
     ) -> None:  # bound here: ``os`` may be gone when the process exits
         close(self._source)
 
-    def token(self, size: int) -> bytes:
+    def generate_bytes(self, size: int) -> bytes:
         """Return ``size`` random bytes for public values, such as nonces."""
         return os.getrandom(size)
 

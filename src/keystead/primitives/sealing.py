@@ -24,7 +24,7 @@ from cryptography.hazmat.primitives.kdf.argon2 import Argon2id
 from cryptography.hazmat.primitives.kdf.hkdf import HKDFExpand
 
 from keystead.errors import SealError
-from keystead.primitives.labels import Label
+from keystead.primitives.labels import DomainSeparationLabel
 from keystead.primitives.secret import Buffer, Secret, erase
 
 SALT_BYTES: Final = 16
@@ -34,7 +34,7 @@ _ARGON2_ITERATIONS: Final = 3
 _ARGON2_LANES: Final = 4
 _ARGON2_MEMORY_KIB: Final = 64 * 1024
 MAX_DERIVED_BYTES: Final = 64
-"""The most that ``derive`` can write: one output block of HMAC-SHA-512."""
+"""The most that ``derive_key_material`` can write: one output block of HMAC-SHA-512."""
 PreparedKey: TypeAlias = HMAC
 """An HMAC state that is initialized with a key, for many derivations.
 
@@ -61,7 +61,7 @@ NONCE_BYTES: Final = 16
 TAG_BYTES: Final = 16
 COMMITMENT_BYTES: Final = 32
 OVERHEAD_BYTES: Final = TAG_BYTES + COMMITMENT_BYTES
-_ENCODED_BIT_LENGTHS: Final = tuple((8 * size).to_bytes(2, "big") for size in range(MAX_DERIVED_BYTES + 1))
+_KDF_OUTPUT_LENGTH_FIELDS: Final = tuple((8 * size).to_bytes(2, "big") for size in range(MAX_DERIVED_BYTES + 1))
 
 
 def stretch_passphrase(passphrase: Buffer, salt: bytes) -> Secret:
@@ -75,17 +75,19 @@ def stretch_passphrase(passphrase: Buffer, salt: bytes) -> Secret:
 
 
 def as_derivation_key(key: LongTermKey) -> Buffer | RemoteKey:
-    """Return a long-term key in the type that ``derive`` and ``seal`` accept."""
+    """Return a long-term key in the type that ``derive_key_material`` and ``seal`` accept."""
     return key.view if isinstance(key, Secret) else key
 
 
-def derive(key: Buffer | RemoteKey, label: Label, context: bytes, out: bytearray | memoryview) -> None:
+def derive_key_material(
+    key: Buffer | RemoteKey, label: DomainSeparationLabel, context: bytes, out: bytearray | memoryview
+) -> None:
     """Fill ``out`` (1 to 64 bytes) with key material for the label and context.
 
     Different sizes give unrelated output.
     """
     size = len(out)
-    info = b"".join((label, b"\x00", context, _ENCODED_BIT_LENGTHS[size]))
+    info = b"".join((label, b"\x00", context, _KDF_OUTPUT_LENGTH_FIELDS[size]))
     if isinstance(key, bytes | bytearray | memoryview):
         HKDFExpand(_hash, size, info).derive_into(key, out)
         return
@@ -94,14 +96,14 @@ def derive(key: Buffer | RemoteKey, label: Label, context: bytes, out: bytearray
     erase(derived)
 
 
-def prepare_key(key: Buffer) -> PreparedKey:
+def prepare_key_for_derivation(key: Buffer) -> PreparedKey:
     """Return the key in a precomputed form that makes repeated derivations faster."""
     return HMAC(key, _hash)
 
 
-def derive_block(key: Key, label: Label, context: bytes) -> bytes:
-    """Derive 64 bytes like ``derive``, but return them instead of filling a buffer. The caller must ``erase`` them."""
-    message = b"%b\x00%b%b\x01" % (label, context, _ENCODED_BIT_LENGTHS[MAX_DERIVED_BYTES])
+def derive_block(key: Key, label: DomainSeparationLabel, context: bytes) -> bytes:
+    """Derive 64 bytes like ``derive_key_material``, but return them. The caller must ``erase`` them."""
+    message = b"%b\x00%b%b\x01" % (label, context, _KDF_OUTPUT_LENGTH_FIELDS[MAX_DERIVED_BYTES])
     if isinstance(key, HMAC):
         keyed = key.copy()
     elif isinstance(key, bytes | bytearray | memoryview):
@@ -117,7 +119,7 @@ class MessageKey:
 
     __slots__ = ("_commitment", "cipher")
 
-    def __init__(self, key: Key, label: Label, nonce: bytes) -> None:
+    def __init__(self, key: Key, label: DomainSeparationLabel, nonce: bytes) -> None:
         """Derive the key. ``nonce`` is 16 random bytes; for sealing, it must be new for this key and label."""
         derived = derive_block(key, label, nonce)
         try:
@@ -155,7 +157,7 @@ class MessageKey:
         return memoryview(sealed)[:-COMMITMENT_BYTES]
 
 
-def seal(key: Key, label: Label, nonce: bytes, plaintext: Buffer, aad: bytes) -> bytes:
+def seal(key: Key, label: DomainSeparationLabel, nonce: bytes, plaintext: Buffer, aad: bytes) -> bytes:
     """Return ciphertext, tag and commitment.
 
     ``nonce`` is 16 random bytes that were never used with this key and label.
@@ -163,7 +165,7 @@ def seal(key: Key, label: Label, nonce: bytes, plaintext: Buffer, aad: bytes) ->
     return MessageKey(key, label, nonce).seal(plaintext, aad)
 
 
-def unseal(key: Key, label: Label, nonce: bytes, sealed: Buffer, aad: bytes) -> bytes:
+def unseal(key: Key, label: DomainSeparationLabel, nonce: bytes, sealed: Buffer, aad: bytes) -> bytes:
     """Decrypt ``sealed``; raises SealError unless ``seal`` produced it with the same key, label, nonce and ``aad``.
 
     Do not use this function to decrypt keys, because the returned ``bytes`` cannot be wiped.
@@ -176,7 +178,7 @@ def encode_gcm_nonce(number: int) -> bytes:
     return number.to_bytes(12, "big")
 
 
-def derive_message_key(key: Key, label: Label, nonce: bytes) -> MessageKey:
+def derive_message_key(key: Key, label: DomainSeparationLabel, nonce: bytes) -> MessageKey:
     """Derive an encryption key from ``key``, ``label`` and ``nonce``; raises SealError if the nonce size is wrong."""
     if len(nonce) != NONCE_BYTES:
         raise SealError("the nonce has the wrong size")

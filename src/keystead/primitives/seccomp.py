@@ -146,7 +146,7 @@ def _build_filter(machine: str) -> bytes:
     column, limits = list(_AUDIT_ARCHITECTURES).index(machine), _get_argument_rules()
     instructions = [_encode_instruction(_BPF_LOAD, _NUMBER_OFFSET)]
     for call, numbers in ALLOWED_SYSCALLS.items():
-        instructions += _compile_if_equal(numbers[column], _compile_argument_rule(limits.get(call)))
+        instructions += _build_conditional_bpf_block(numbers[column], _compile_argument_rule(limits.get(call)))
     # ENOSYS makes the C library fall back to an older call, such as clone for clone3, whose flags no filter can see.
     instructions += [
         _encode_instruction(_BPF_JGE, _FIRST_POST_LINUX_5_0_SYSCALL, otherwise=1),
@@ -156,7 +156,7 @@ def _build_filter(machine: str) -> bytes:
     return b"".join(
         [
             _encode_instruction(_BPF_LOAD, _ARCH_OFFSET),
-            *_compile_if_equal(_AUDIT_ARCHITECTURES[machine], instructions),
+            *_build_conditional_bpf_block(_AUDIT_ARCHITECTURES[machine], instructions),
             _encode_instruction(_BPF_RET, _RET_ERRNO | EPERM),
         ]
     )
@@ -188,11 +188,11 @@ def _compile_argument_rule(limit: _ArgumentRule | None) -> list[bytes]:
         _encode_instruction(_BPF_AND, limit.mask),
     ]
     for value in limit.values:
-        instructions += _compile_if_equal(value, [_encode_instruction(_BPF_RET, _RET_ALLOW)])
+        instructions += _build_conditional_bpf_block(value, [_encode_instruction(_BPF_RET, _RET_ALLOW)])
     return [*instructions, _encode_instruction(_BPF_RET, _RET_ERRNO | EPERM)]
 
 
-def _compile_if_equal(value: int, then: list[bytes]) -> list[bytes]:
+def _build_conditional_bpf_block(value: int, then: list[bytes]) -> list[bytes]:
     """Return instructions that are skipped unless the loaded value equals ``value``."""
     return [_encode_instruction(_BPF_JEQ, value, otherwise=len(then)), *then]
 

@@ -195,7 +195,7 @@ class Secret:
         return secret
 
     @classmethod
-    def from_library_bytes(cls, result: bytes) -> "Secret":
+    def from_bytes_erasing_original(cls, result: bytes) -> "Secret":
         """Copy a ``bytes`` object, such as the output of a cipher, into a new secret, and erase the original object.
 
         The caller must hold the only reference to ``result``. ``result`` must be at least two bytes long, because

@@ -12,9 +12,9 @@ from keystead.errors import OperatorError, Refusal
 from keystead.primitives.digest import Mac, sha256
 from keystead.primitives.frame_cipher import FrameCipher
 from keystead.primitives.hpke import PRIVATE_KEY_BYTES as RECIPIENT_SECRET_SIZE
-from keystead.primitives.hpke import RecipientKey, seal_to
-from keystead.primitives.labels import Label
-from keystead.primitives.sealing import NONCE_BYTES, derive, seal, unseal
+from keystead.primitives.hpke import RecipientKey, encrypt_to_public_key
+from keystead.primitives.labels import DomainSeparationLabel
+from keystead.primitives.sealing import NONCE_BYTES, derive_key_material, seal, unseal
 from keystead.primitives.secret import Secret
 from keystead.primitives.signatures import PRIVATE_KEY_BYTES as IDENTITY_SECRET_SIZE
 from keystead.primitives.signatures import IdentityKey, verify, verify_ed25519
@@ -23,12 +23,12 @@ _TEST_KEY: Final = bytes(range(32))
 _TEST_NONCE: Final = bytes(NONCE_BYTES)
 _TEST_MESSAGE: Final = b"abc"
 _TEST_AAD: Final = b"aad"
-_EXPECTED_DERIVED_HEX: Final = (
+_EXPECTED_KDF_OUTPUT_HEX: Final = (
     "e43a3fc20fba11d09c7b0c7da68781d3807a047bf214dfb63c9aa3d309bef55a"
     "058d8861906ca6f19df31c6014977f51440bfaa6652357ef114bb52c8a3b4038"
 )
-_EXPECTED_SEALED_HEX: Final = "eb2b421420053fddde504adf53f6f11ae9e20d" + _EXPECTED_DERIVED_HEX[64:]
-_EXPECTED_FRAME_HEX: Final = "74b4dc4f8ad16a8801e3f82b1495454283cd38"
+_EXPECTED_SEALED_HEX: Final = "eb2b421420053fddde504adf53f6f11ae9e20d" + _EXPECTED_KDF_OUTPUT_HEX[64:]
+_EXPECTED_SESSION_CIPHERTEXT_HEX: Final = "74b4dc4f8ad16a8801e3f82b1495454283cd38"
 _EXPECTED_ED25519_SIGNATURE_HEX: Final = (
     "60df09f445cb4d15a3b6bf7ae46a1a2cbefd0bd82c4071291789877782f02494"
     "241209dbe0b0900dc489e936cab919b41537ebd93f3b9c665e51e45ce38ea80b"
@@ -64,38 +64,48 @@ def _check_hmac() -> bool:
 
 def _check_derivation() -> bool:
     out = bytearray(64)
-    derive(_TEST_KEY, Label.SELF_TEST, _TEST_NONCE, out)
-    return out.hex() == _EXPECTED_DERIVED_HEX
+    derive_key_material(_TEST_KEY, DomainSeparationLabel.SELF_TEST, _TEST_NONCE, out)
+    return out.hex() == _EXPECTED_KDF_OUTPUT_HEX
 
 
 def _check_sealing() -> bool:
     sealed = bytes.fromhex(_EXPECTED_SEALED_HEX)
     return (
-        seal(_TEST_KEY, Label.SELF_TEST, _TEST_NONCE, _TEST_MESSAGE, _TEST_AAD) == sealed
-        and unseal(_TEST_KEY, Label.SELF_TEST, _TEST_NONCE, sealed, _TEST_AAD) == _TEST_MESSAGE
+        seal(_TEST_KEY, DomainSeparationLabel.SELF_TEST, _TEST_NONCE, _TEST_MESSAGE, _TEST_AAD) == sealed
+        and unseal(_TEST_KEY, DomainSeparationLabel.SELF_TEST, _TEST_NONCE, sealed, _TEST_AAD) == _TEST_MESSAGE
     )
 
 
 def _check_frame_cipher() -> bool:
     cipher = FrameCipher(_TEST_KEY)
-    frame = bytes.fromhex(_EXPECTED_FRAME_HEX)
+    frame = bytes.fromhex(_EXPECTED_SESSION_CIPHERTEXT_HEX)
     return cipher.seal(1, b"h", _TEST_MESSAGE) == frame and cipher.open(1, b"h", frame) == _TEST_MESSAGE
 
 
 def _check_signatures() -> bool:
     key = IdentityKey.from_secret(_make_test_secret(IDENTITY_SECRET_SIZE))
-    verify(key.public, Label.SELF_TEST, _TEST_MESSAGE, key.sign(Label.SELF_TEST, _TEST_MESSAGE))
-    verify_ed25519(key.public.ed25519, Label.SELF_TEST, _TEST_MESSAGE, bytes.fromhex(_EXPECTED_ED25519_SIGNATURE_HEX))
+    verify(
+        key.public_key,
+        DomainSeparationLabel.SELF_TEST,
+        _TEST_MESSAGE,
+        key.sign(DomainSeparationLabel.SELF_TEST, _TEST_MESSAGE),
+    )
+    verify_ed25519(
+        key.public_key.ed25519,
+        DomainSeparationLabel.SELF_TEST,
+        _TEST_MESSAGE,
+        bytes.fromhex(_EXPECTED_ED25519_SIGNATURE_HEX),
+    )
     return (
-        key.sign_ed25519(Label.SELF_TEST, _TEST_MESSAGE).hex() == _EXPECTED_ED25519_SIGNATURE_HEX
-        and sha256(key.public.mldsa65).hex() == _EXPECTED_MLDSA65_PUBLIC_DIGEST
+        key.sign_ed25519(DomainSeparationLabel.SELF_TEST, _TEST_MESSAGE).hex() == _EXPECTED_ED25519_SIGNATURE_HEX
+        and sha256(key.public_key.mldsa65).hex() == _EXPECTED_MLDSA65_PUBLIC_DIGEST
     )
 
 
 def _check_hpke() -> bool:
     key = RecipientKey.from_secret(_make_test_secret(RECIPIENT_SECRET_SIZE))
-    with key.open(_TEST_AAD, seal_to(key.public, _TEST_AAD, _TEST_MESSAGE)) as opened:
-        return sha256(key.public).hex() == _EXPECTED_HPKE_PUBLIC_DIGEST and hmac.compare_digest(
+    with key.open(_TEST_AAD, encrypt_to_public_key(key.public_key, _TEST_AAD, _TEST_MESSAGE)) as opened:
+        return sha256(key.public_key).hex() == _EXPECTED_HPKE_PUBLIC_DIGEST and hmac.compare_digest(
             opened.view, _TEST_MESSAGE
         )
 

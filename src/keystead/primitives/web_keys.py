@@ -54,7 +54,7 @@ def is_supported_algorithm(name: object) -> bool:
     return isinstance(name, str) and name in _KMS_ALGORITHM_NAMES
 
 
-def load_web_key(members: Mapping[str, object]) -> tuple[tuple[str, ...], bytes]:
+def load_json_web_key(members: Mapping[str, object]) -> tuple[tuple[str, ...], bytes]:
     """Return the permitted algorithms of a JSON Web Key, and the key as SubjectPublicKeyInfo.
 
     Raises FormatError if it is not a public key of a known type, or too short.

@@ -28,7 +28,7 @@ SUSPENSION_WRAPPING_ALGORITHM: Final = "RSAES_OAEP_SHA_256"
 SUSPENSION_RSA_KEY_SPECS: Final = ("RSA_3072", "RSA_4096")
 """RSA_2048 is excluded, because an owner's key has to protect the material for years."""
 _SUSPENSION_KEY_BYTES: Final = 32
-_PRODUCT_OF_SMALL_FACTORS: Final = factorial(751)
+_MULTIPLE_OF_ALL_SMALL_PRIMES: Final = factorial(751)
 """A multiple of every factor that a modulus must not have (SP 800-89, section 5.3.3)."""
 _HSM_WRAPPING_ALGORITHM: Final = "RSAES_OAEP_SHA_1"
 """The only algorithm that every device supports. OAEP does not rely on collision resistance."""
@@ -49,7 +49,7 @@ def validate_suspension_public_key(public: bytes) -> bytes:
     if not isinstance(key, RSAPublicKey) or key.key_size not in sizes or key.public_numbers().e != RSA_PUBLIC_EXPONENT:
         raise FormatError("not an RSA key of 3,072 or 4,096 bits with the exponent 65,537")
     # A modulus with a small factor is damaged or weak: the suspended key would be lost or unprotected.
-    if gcd(key.public_numbers().n, _PRODUCT_OF_SMALL_FACTORS) != 1:
+    if gcd(key.public_numbers().n, _MULTIPLE_OF_ALL_SMALL_PRIMES) != 1:
         raise FormatError("not an RSA key: its modulus has a small factor")
     if key.public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo) != public:
         raise FormatError(

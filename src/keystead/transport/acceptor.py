@@ -76,7 +76,7 @@ class Acceptor:
         self._resume()
 
     @property
-    def opening_count(self) -> int:
+    def pending_connection_count(self) -> int:
         """Number of accepted connections that are not open yet."""
         return len(self._opening)
 
@@ -128,16 +128,16 @@ class Acceptor:
             return
         if self._uses_tls and _has_client_disconnected(connection):
             connection.close()
-        elif connection.fileno() <= self._highest_safe_descriptor or self._has_descriptor_reserve(connection):
+        elif connection.fileno() <= self._highest_safe_descriptor or self._has_enough_free_file_descriptors(connection):
             self._serve(connection)
         elif self._close_idle():
             self._loop.call_soon(
-                self._serve_on_freed_descriptor, connection
+                self._move_to_lower_descriptor_and_serve, connection
             )  # after the other one has released its descriptor
         else:
             connection.close()
 
-    def _serve_on_freed_descriptor(self, connection: socket.socket) -> None:
+    def _move_to_lower_descriptor_and_serve(self, connection: socket.socket) -> None:
         """Serve a connection after moving it to the file descriptor that an idle connection has just released.
 
         This keeps the last RESERVED_FILE_DESCRIPTORS descriptors free for the process's own files and sockets.
@@ -174,7 +174,7 @@ class Acceptor:
             if self._on_tls_error is not None and isinstance(error, ssl.SSLError):
                 self._on_tls_error(error)
 
-    def _has_descriptor_reserve(self, connection: socket.socket) -> bool:
+    def _has_enough_free_file_descriptors(self, connection: socket.socket) -> bool:
         """Return whether RESERVED_FILE_DESCRIPTORS descriptors remain free after accepting a connection.
 
         A new connection gets the lowest free descriptor number. This method adds RESERVED_FILE_DESCRIPTORS to that

@@ -30,7 +30,7 @@ class ArchivableTrail(Protocol):
     def last_finished_file_number(self) -> int:
         """Number of the newest audit file that will not change again; 0 if there is none."""
 
-    def rotate_file_if_older(self, moment: int) -> None:
+    def rotate_file_if_started_before(self, moment: int) -> None:
         """Close the current audit file for writing if its first record is older than ``moment``.
 
         If writing to the disk fails, this raises the exception ``NotWrittenDown``.
@@ -45,7 +45,7 @@ class ArchivableTrail(Protocol):
     def read(self, part: int, start: int, size: int) -> bytes:
         """Return a byte range of a finished audit file; raises PartUnavailable, OSError."""
 
-    def remove(self, part: int, digest: bytes) -> None:
+    def remove_oldest_file(self, part: int, digest: bytes) -> None:
         """Remove the oldest audit file, provided that its hash chain ends with ``digest``.
 
         Raises NotArchived if the file may not be removed. Raises NotWrittenDown or OSError if a disk operation fails.
@@ -118,7 +118,7 @@ class ArchiverConnection(ChannelHandler):
     def _build_status(self) -> archiving.TrailStatus:
         trail, now = self._trail, self._clock.now()
         with suppress(NotWrittenDown):  # on a full disk, removing older files frees space
-            trail.rotate_file_if_older(now - MAX_OPEN_FILE_AGE_MS)
+            trail.rotate_file_if_started_before(now - MAX_OPEN_FILE_AGE_MS)
         usage = trail.get_disk_usage()
         is_removable = self._policy.archiver is not None and not trail.is_file_needed_for_restart(usage.oldest)
         is_due = is_removable and self._policy.retention.has_expired(usage, now)
@@ -137,5 +137,5 @@ class ArchiverConnection(ChannelHandler):
             raise NotArchived("the archiver's acknowledgement is for another service's audit trail")
         if not self._policy.retention.has_expired(self._trail.get_disk_usage(), self._clock.now()):
             raise NotArchived("the retention period of this audit file has not ended")
-        self._trail.remove(acknowledgement.part, acknowledgement.digest)
+        self._trail.remove_oldest_file(acknowledgement.part, acknowledgement.digest)
         self._on_removed(acknowledgement.part)

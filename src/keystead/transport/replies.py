@@ -36,7 +36,7 @@ class PendingReply(msgspec.Struct, Generic[T], eq=False):
             return
         self._result = result
         if self._coroutine is not None:
-            run_without_task(self._coroutine)
+            run_coroutine_inline(self._coroutine)
         elif self._waiter is not None and not self._waiter.done():  # its task may have been cancelled
             self._waiter.set_result(None)
 
@@ -54,7 +54,7 @@ class PendingReply(msgspec.Struct, Generic[T], eq=False):
         return result
 
 
-def run_without_task(coroutine: RequestCoroutine) -> None:
+def run_coroutine_inline(coroutine: RequestCoroutine) -> None:
     """Run a coroutine until it awaits a ``PendingReply``, which later resumes it.
 
     If it awaits anything else, it continues in a new task. The coroutine must not raise.
@@ -67,7 +67,7 @@ def run_without_task(coroutine: RequestCoroutine) -> None:
     finally:
         _runner_state.coroutine = previous
     if not isinstance(awaited, PendingReply):
-        task = asyncio.get_running_loop().create_task(_finish_in_task(coroutine, awaited))
+        task = asyncio.get_running_loop().create_task(_continue_coroutine_in_asyncio_task(coroutine, awaited))
         _runner_state.tasks.add(task)
         task.add_done_callback(_runner_state.tasks.discard)
 
@@ -92,11 +92,11 @@ class _RunningCoroutineState:
 _runner_state: Final = _RunningCoroutineState()
 
 
-async def _finish_in_task(coroutine: RequestCoroutine, awaited: object) -> None:
-    await _StartedCoroutine(coroutine, awaited)
+async def _continue_coroutine_in_asyncio_task(coroutine: RequestCoroutine, awaited: object) -> None:
+    await _SuspendedCoroutineAwaitable(coroutine, awaited)
 
 
-class _StartedCoroutine:
+class _SuspendedCoroutineAwaitable:
     """An awaitable that continues a coroutine started without a task, passing what it awaits to the event loop."""
 
     __slots__ = ("_awaited", "_coroutine")

@@ -20,7 +20,7 @@ PURPOSES = {
     "save_under_new_root_secret": "root",
     "replace_sealing_key": "root",
     "issue_token": "key",
-    "generate_key_token": "key",
+    "generate_encrypted_key_material": "key",
     "open_state_store": "key",
     "grant": "session",
     "generate_random": "released",

@@ -19,7 +19,7 @@ from keystead.core.protocols.proof import VIA_SERVICE_CONDITION_KEY
 from keystead.host.data_directory import DataDirectory, Installation
 from keystead.host.system import HostDisk
 from keystead.host.terminal import ExitStatus
-from keystead.persistence.domain_directory import publish_genesis
+from keystead.persistence.domain_directory import publish_genesis_document
 from keystead.services.archiver.archives import format_audit_file_name
 from tests.simulators.audit_trails import (
     ACCOUNT,
@@ -42,7 +42,7 @@ DOMAIN = PARTIES.state.domain.hex()
 def data(tmp_path: Path) -> Path:
     """Return a data directory with six uses by two modules, one of which restarted."""
     data = tmp_path / "data"
-    publish_genesis(HostDisk(data / "domain", public=True), PARTIES.genesis)
+    publish_genesis_document(HostDisk(data / "domain", public=True), PARTIES.genesis)
     DataDirectory(data).complete_initialization(Installation(account_id=ACCOUNT, region=REGION, domain=DOMAIN))
     write_audit_file(
         data / "module-1" / "audit",

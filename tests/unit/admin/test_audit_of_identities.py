@@ -17,7 +17,7 @@ from keystead.host.service_names import OPERATOR_KEY_FILE
 from keystead.host.system import HostDisk
 from keystead.host.terminal import ExitStatus
 from keystead.identifiers import AccountId
-from keystead.persistence.domain_directory import publish_genesis
+from keystead.persistence.domain_directory import publish_genesis_document
 from tests.simulators.identity_trail import SERVICE, initialize_authentication
 from tests.simulators.parties import Parties, make_quorum_rule, person
 
@@ -48,7 +48,7 @@ class Shell:
 def shell(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> Shell:
     """Return a shell for a data directory whose authentication service may vouch."""
     parties = Parties([ADA, SERVICE], ("module-1",), QuorumRules(make_quorum_rule(1, ADA)))
-    publish_genesis(HostDisk(tmp_path / "domain", public=True), parties.genesis)
+    publish_genesis_document(HostDisk(tmp_path / "domain", public=True), parties.genesis)
     installation = Installation(account_id=ACCOUNT, region="eu-central-1", domain=parties.state.domain.hex())
     DataDirectory(tmp_path).complete_initialization(installation)
     initialize_authentication(tmp_path, ACCOUNT)
@@ -94,4 +94,4 @@ def test_another_operator_key_begins_another_trail(shell: Shell) -> None:
     assert "signed by another process than the domain lists" in shell("audit", "verify", ending=ExitStatus.FAILED)
     former, new = shell.events()
     assert former["additionalEventData"]["module"] == SERVICE.operator.id.hex()
-    assert new["additionalEventData"]["module"] == derive_operator_id(other.public).hex()
+    assert new["additionalEventData"]["module"] == derive_operator_id(other.public_key).hex()

@@ -24,10 +24,10 @@ from keystead.errors import ChangesStopped, KeysteadError, OperatorError
 from keystead.host.system import HostClock, HostDisk
 from keystead.host.terminal import ExitStatus
 from keystead.persistence import lost_changes, sqlite
-from keystead.persistence.domain_directory import DomainDocuments, publish_format_level
+from keystead.persistence.domain_directory import DomainTokenFiles, publish_data_format_level
 from keystead.persistence.journal import SqlJournal
 from keystead.persistence.sealed_file import SealedFile
-from keystead.primitives.labels import Label
+from keystead.primitives.labels import DomainSeparationLabel
 from keystead.primitives.randomness import SystemRandomness
 from keystead.services.coordinator.continuous_backup import service, shipper, state_files
 from keystead.services.coordinator.continuous_backup.host_files import HostFiles
@@ -57,7 +57,11 @@ class Clock:
 
 def open_users(data):
     return SealedFile(
-        HostDisk(data / "authentication"), "credentials", Label.CREDENTIALS, SystemRandomness(), keyed=True
+        HostDisk(data / "authentication"),
+        "credentials",
+        DomainSeparationLabel.CREDENTIALS,
+        SystemRandomness(),
+        keyed=True,
     )
 
 
@@ -70,7 +74,7 @@ class Host:
         self.domain.found()
         self.data = founded(folder, self.domain)
         self.documents = HostDisk(self.data / "domain", public=True)
-        publish_format_level(self.documents, 4)
+        publish_data_format_level(self.documents, 4)
         (self.data / "coordinator").mkdir()
         self.target = folder / "target"
         self.stream = self.target / derive_stream_id(STREAM_KEY)
@@ -106,7 +110,7 @@ class Host:
 
     def ship(self):
         try:
-            while not self.run(self.shipper.ship()):
+            while not self.run(self.shipper.upload_next_segment()):
                 pass
         finally:
             self.run(self.shipper.check_full_backup())
@@ -327,7 +331,7 @@ def test_keys_are_shipped_while_the_users_cannot_be_read(host):
 
 def test_keys_under_a_domain_key_that_is_still_being_installed_are_restored(host):
     token = host.domain.propose(AddDomainKey())
-    DomainDocuments(host.documents).publish_pending_token(token)
+    DomainTokenFiles(host.documents).publish_pending_token(token)
     host.domain.install(token)
     host.ship_each("b")
     assert host.restore()[0] == "ab"
@@ -497,7 +501,7 @@ def test_a_wrong_command_changes_nothing_and_prints_no_secret(host, capsys):
     restoring = ["restore", str(host.folder / "base"), "--data", str(host.folder / "restored")]
     for options in (["--until", "2030-01-01T00:00Z"], ["--changes-from", str(host.target), "--until", "2030-01-01"]):
         assert run_command([*restoring, *options]) == ExitStatus.USAGE
-    publish_format_level(host.documents, 3)
+    publish_data_format_level(host.documents, 3)
     assert (
         run_command(["backup", "continuous", "--data", str(host.data), "--to", str(host.target)]) == ExitStatus.REFUSED
     )

@@ -44,12 +44,12 @@ def test_an_interrupted_replacement_can_be_repeated(
             raise KeyboardInterrupt
         move(folder, source, name)
 
-    move = open_directories.move_into
-    monkeypatch.setattr(open_directories, "move_into", interrupted)
+    move = open_directories.move_file_into_directory
+    monkeypatch.setattr(open_directories, "move_file_into_directory", interrupted)
     if replaced < len(ROLES):
         with pytest.raises(KeyboardInterrupt):
             database_password.replace_password(tmp_path, tmp_path / "new", as_json=True)
-    monkeypatch.setattr(open_directories, "move_into", move)
+    monkeypatch.setattr(open_directories, "move_file_into_directory", move)
     database_password.replace_password(tmp_path, tmp_path / "new", as_json=True)
     found = {path.parent.name: path.read_text().strip() for path in state.glob(f"*/{production.PASSWORD_FILE}")}
     assert found == dict.fromkeys(ROLES, "*:*:*:*:new") | {"storage": "*:*:*:*:own"}

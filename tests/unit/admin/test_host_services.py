@@ -27,7 +27,7 @@ from keystead.host.data_directory import DataDirectory, Installation
 from keystead.host.endpoint import read_endpoint
 from keystead.host.system import HostDisk
 from keystead.host.terminal import ExitStatus
-from keystead.persistence.domain_directory import publish_genesis
+from keystead.persistence.domain_directory import publish_genesis_document
 from keystead.primitives.openssh import OperatorPublicKey
 from tests.acceptance.production_hosts import ProductionHost
 from tests.certificates import create_localhost_certificate
@@ -61,9 +61,9 @@ def make_host(name: str, *options: str) -> Path:
     directory.prepare()
     directory.begin_initialization()
     parties = Parties([ADA, LINK], ["host-a-module-1", "host-a-module-2"], QuorumRules(make_quorum_rule(1, ADA)))
-    publish_genesis(HostDisk(directory.path / "domain", public=True), parties.genesis)
+    publish_genesis_document(HostDisk(directory.path / "domain", public=True), parties.genesis)
     HostDisk(directory.path / "link").write("operator_key", LINK.key.dump())
-    HostDisk(directory.path / "link").write("operator_key.pub", LINK.key.public_line.encode())
+    HostDisk(directory.path / "link").write("operator_key.pub", LINK.key.openssh_public_key.encode())
     if "--object-store" in options:
         HostDisk(directory.path / "storage").write("operator_key", ADA.key.dump())
     directory.complete_initialization(
@@ -114,7 +114,7 @@ def test_the_request_admits_the_key_under_the_name_of_the_host(
     operator = files.read_request(Path("request"))[1].change.operator
     folder = root / "var/lib/keystead" / service
     assert (operator.name, operator.permissions) == (f"host-a-{service}", (permission,))
-    assert operator.public == OperatorPublicKey.from_line((folder / "operator_key.pub").read_text())
+    assert operator.public_key == OperatorPublicKey.from_line((folder / "operator_key.pub").read_text())
     assert {stat.S_IMODE(path.stat().st_mode) for path in folder.iterdir()} == {0o600}
     shares_tls_key = (folder / "tls.key").read_bytes() == (folder.parent / "cryptography/tls.key").read_bytes()
     assert shares_tls_key == (service == "storage")

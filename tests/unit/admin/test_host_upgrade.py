@@ -9,7 +9,7 @@ from keystead.admin.provision import host_upgrade, systemd_units
 from keystead.core.format_level import MAX_SUPPORTED_FORMAT_LEVEL
 from keystead.errors import ForbiddenError, UnreachableError
 from keystead.host.system import HostDisk
-from keystead.persistence.domain_directory import publish_format_level
+from keystead.persistence.domain_directory import publish_data_format_level
 
 OLD = "[Service]\nExecStart=/opt/keystead/bin/keystead serve\n"
 OLD_UNITS = [
@@ -107,7 +107,7 @@ def test_there_is_no_way_back_after_the_upgrade_was_finished(commands: list[str]
     """The older version could not read what was stored since."""
     host_upgrade.upgrade_host(back=False, as_json=True)
     commands.clear()
-    publish_format_level(HostDisk(tmp_path / "domain"), MAX_SUPPORTED_FORMAT_LEVEL)
+    publish_data_format_level(HostDisk(tmp_path / "domain"), MAX_SUPPORTED_FORMAT_LEVEL)
     with pytest.raises(ForbiddenError, match="the upgrade was finished"):
         host_upgrade.upgrade_host(back=True, as_json=True)
     assert restarted(commands) == []

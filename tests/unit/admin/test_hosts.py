@@ -18,7 +18,7 @@ from keystead.host.config.other_hosts import PeerHost
 from keystead.host.data_directory import DataDirectory, Installation
 from keystead.host.system import HostDisk
 from keystead.host.terminal import ExitStatus
-from keystead.persistence.domain_directory import publish_genesis
+from keystead.persistence.domain_directory import publish_genesis_document
 from keystead.primitives.openssh import OperatorKey
 from tests.simulators.parties import Parties, make_quorum_rule, member, person
 from tests.simulators.simulated_host import SeededRandomness
@@ -31,7 +31,8 @@ ROLES = ("coordinator", "authentication", "cryptography", "link")
 def keys(whose: str) -> Mapping[str, str]:
     """Return public keys for the services of a host."""
     return {
-        role: OperatorKey.generate(SeededRandomness(0, f"{whose} {role}"), role).public.to_line(role) for role in ROLES
+        role: OperatorKey.generate(SeededRandomness(0, f"{whose} {role}"), role).public_key.to_line(role)
+        for role in ROLES
     }
 
 
@@ -39,7 +40,7 @@ def keys(whose: str) -> Mapping[str, str]:
 def data(tmp_path: Path) -> Path:
     """Return the data directory of a domain in which ada alone is a quorum."""
     parties = Parties([ADA], ("module-1",), QuorumRules(make_quorum_rule(1, ADA)))
-    publish_genesis(HostDisk(tmp_path / "data" / "domain", public=True), parties.genesis)
+    publish_genesis_document(HostDisk(tmp_path / "data" / "domain", public=True), parties.genesis)
     decided = Installation(account_id="111122223333", region="us-east-1", domain=parties.state.domain.hex())
     DataDirectory(tmp_path / "data").complete_initialization(decided)
     (tmp_path / "ada").write_bytes(ADA.key.dump())

@@ -14,8 +14,8 @@ from tests.simulators.modules import ModuleDomain
 def identity() -> PublicIdentity:
     """Return the answer of a module."""
     one = ModuleDomain(1).hosts[0].module.identity
-    public = one.signing.public
-    return PublicIdentity(public.ed25519, public.mldsa65, one.sealing.public, one.slot, one.fingerprint)
+    public = one.signing.public_key
+    return PublicIdentity(public.ed25519, public.mldsa65, one.sealing.public_key, one.slot, one.fingerprint)
 
 
 def test_a_module_is_known_by_its_keys(identity: PublicIdentity) -> None:

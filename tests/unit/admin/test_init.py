@@ -13,7 +13,7 @@ import msgspec
 import pytest
 from asyncpg import connect_utils
 
-from keystead.admin.provision.deployment_targets import DEPLOYMENT_TARGETS, require_no_keys
+from keystead.admin.provision.deployment_targets import DEPLOYMENT_TARGETS, require_database_without_keys
 from keystead.admin.provision.host_options import HostOptions
 from keystead.admin.provision.init import initialize_host
 from keystead.admin.provision.install_files import create_runtime_directories
@@ -30,7 +30,7 @@ from keystead.host.config.production import (
     INSTALL_STAGING_DIRECTORY,
     DeploymentLayout,
     ProductionSettings,
-    UnixAccounts,
+    UnixUsersAndGroups,
 )
 from keystead.host.config.schema import (
     AuditConfiguration,
@@ -306,16 +306,16 @@ def test_keys_are_not_left_behind(tmp_path: Path) -> None:
     """Pods begin with an empty database, so a repository that has keys must be moved there first."""
     with closing(sqlite3.connect(tmp_path / "keys")) as connection:
         connection.execute("CREATE TABLE keys (key_id)")
-        require_no_keys(tmp_path / "keys")
+        require_database_without_keys(tmp_path / "keys")
         connection.execute("INSERT INTO keys VALUES (1)")
         connection.commit()
     with pytest.raises(ForbiddenError, match="there are keys"):
-        require_no_keys(tmp_path / "keys")
+        require_database_without_keys(tmp_path / "keys")
 
 
 def test_containers_get_directories_for_their_sockets(root: Path) -> None:
     """As systemd makes them: others can reach a socket in them, but not list them."""
-    accounts = UnixAccounts(
+    accounts = UnixUsersAndGroups(
         dict.fromkeys(CONTAINER_USER_AND_GROUP_IDS, os.getuid()),
         dict.fromkeys(CONTAINER_USER_AND_GROUP_IDS, os.getgid()),
     )
@@ -371,7 +371,7 @@ def test_a_host_prints_its_fingerprint_again(root: Path, capsys: pytest.CaptureF
     """People compare it later, when the output of the first call is gone."""
     init(root)
     host = PeerHost("host-b", "host-b.example:7601", ["module-1"])
-    key = person("host-b", Permission.LINK).key.public.to_line("host-b")
+    key = person("host-b", Permission.LINK).key.public_key.to_line("host-b")
     application = HostJoinRequest(DECIDED.domain, host, member("host-b-module-1"), {"link": key})
     (root / "var" / "lib" / "keystead" / JOIN_REQUEST_FILE).write_bytes(msgspec.json.encode(application))
     capsys.readouterr()
@@ -518,7 +518,7 @@ def test_audit_trails_have_an_archiver_from_the_start(root: Path, tmp_path: Path
     for offered in (module.audit_listen, authentication.audit_listen):
         assert Path(str(offered).removeprefix("unix:")).match(load(folder / "audit.toml", AuditConfiguration).trails)
     key = OperatorKey.load((root / "var" / "lib" / "keystead" / "audit" / "operator_key").read_bytes())
-    assert OperatorPublicKey.from_line((folder / "audit.pub").read_text()) == key.public
+    assert OperatorPublicKey.from_line((folder / "audit.pub").read_text()) == key.public_key
     drop_in = root / "etc" / "systemd" / "system" / "keystead-audit.service.d" / "archive.conf"
     assert f'ReadWritePaths="{place}"\n' in drop_in.read_text()
 

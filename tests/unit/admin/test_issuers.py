@@ -11,7 +11,7 @@ from keystead.core.identities.store import IdentityStore
 from keystead.host.system import HostClock, HostDisk
 from keystead.host.terminal import ExitStatus
 from keystead.identifiers import AccountId
-from keystead.persistence.domain_directory import publish_format_level
+from keystead.persistence.domain_directory import publish_data_format_level
 from keystead.primitives.randomness import SystemRandomness
 from keystead.services.authentication.credentials import CredentialStore
 from tests.simulators.identity_trail import initialize_authentication
@@ -146,7 +146,7 @@ def test_a_syntax_error_in_a_key_set_has_its_line(shell: Shell) -> None:
 
 
 def test_newer_fields_wait_for_the_end_of_an_upgrade(shell: Shell, tmp_path: Path) -> None:
-    publish_format_level(HostDisk(tmp_path / "domain"), 3)
+    publish_data_format_level(HostDisk(tmp_path / "domain"), 3)
     for option in (["--membership-claim", "groups"], ["--accept-access-tokens"]):
         status, _, told = shell.put("shop.example", "--audience", "keys", *option)
         assert (status, "upgrade finish" in told, shell.listed()) == (ExitStatus.REFUSED, True, [])
@@ -164,7 +164,7 @@ def test_commands_warn_about_trust_policies_that_no_token_can_match(shell: Shell
         (tmp_path / "trust").write_text(json.dumps({"Statement": statement}))
         return shell.run_principal("put", f"role/{claim}", "--trust", str(tmp_path / "trust"))
 
-    publish_format_level(HostDisk(tmp_path / "domain"), 4)
+    publish_data_format_level(HostDisk(tmp_path / "domain"), 4)
     status, _, told = put_role("sub")
     assert (status, "names the provider shop.example" in told) == (ExitStatus.DONE, True)
     assert shell.run_principal("check")[0] == ExitStatus.WAITING

@@ -19,11 +19,11 @@ from keystead.core.identities.client_certificates import MAX_CERTIFICATES_PER_US
 from keystead.core.identities.differences import describe_differences
 from keystead.core.identities.principals import ClientCertificate
 from keystead.core.protocols.monitoring import MonitoringReport
-from keystead.host.config.schema import KeyRegionConfiguration, KmipConfiguration
+from keystead.host.config.schema import KmipConfiguration, RegionWithDatabaseConfiguration
 from keystead.host.config.toml_io import dump
 from keystead.host.system import HostClock, HostDisk
 from keystead.identifiers import AccountId
-from keystead.persistence.domain_directory import publish_format_level
+from keystead.persistence.domain_directory import publish_data_format_level
 from keystead.primitives import pinned_certificates
 from keystead.primitives.digest import sha256
 from keystead.primitives.randomness import SystemRandomness
@@ -43,7 +43,7 @@ def data_directory(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     load_or_create_operator_key(DATA / "authentication" / "operator_key", "authentication", SystemRandomness())
     open_store().create_root(AccountId("111122223333"))
-    publish_format_level(HostDisk(DATA / "domain", public=True), 4)
+    publish_data_format_level(HostDisk(DATA / "domain", public=True), 4)
 
 
 def open_store():
@@ -193,7 +193,7 @@ def test_a_certificate_of_a_root_user_is_ignored_even_if_it_is_stored():
 
 
 def test_version_0_3_can_read_the_store_until_the_upgrade_is_finished(capsys):
-    publish_format_level(HostDisk(DATA / "domain", public=True), 3)
+    publish_data_format_level(HostDisk(DATA / "domain", public=True), 3)
     assert kmip("add-client", "nas", "--output", "nas") != 0
     assert "upgrade finish" in capsys.readouterr().err
     assert list(Path("nas").iterdir()) == []
@@ -212,7 +212,7 @@ def test_the_audit_trail_names_the_fingerprint():
 def test_the_client_gets_the_certificate_of_the_server_but_not_a_key_in_the_same_file(tmp_path, capsys):
     certificate, key = create_localhost_certificate(tmp_path)
     (DATA / "both.pem").write_text(key.read_text() + certificate.read_text())
-    region = KeyRegionConfiguration("us-east-1", "domain", "00", [], repository="")
+    region = RegionWithDatabaseConfiguration("us-east-1", "domain", "00", [], repository="")
     configuration = KmipConfiguration("", [region], "", "both.pem", "both.pem", port=1234)
     HostDisk(DATA / "run").write("kmip.toml", dump(configuration).encode())
     assert kmip("add-client", "nas", "--output", "nas", "--json") == 0

@@ -45,7 +45,7 @@ def data(tmp_path: Path) -> Path:
     initialize_authentication(tmp_path, ACCOUNT)
     credentials = CredentialStore(HostDisk(tmp_path / "authentication"), SystemRandomness())
     stored = credentials.current
-    credentials.store(replace(stored, identities=(*stored.identities, ADA), policies=(SIGN, LIMIT)))
+    credentials.save_new_version(replace(stored, identities=(*stored.identities, ADA), policies=(SIGN, LIMIT)))
     return tmp_path
 
 
@@ -86,7 +86,7 @@ def test_they_come_back_with_older_principals(
     backup = tmp_path_factory.mktemp("backup")
     copytree(data / "authentication", backup / "authentication")
     credentials = CredentialStore(HostDisk(data / "authentication"), SystemRandomness())
-    credentials.store(replace(credentials.current, identities=credentials.identities[:1], policies=()))
+    credentials.save_new_version(replace(credentials.current, identities=credentials.identities[:1], policies=()))
     assert run_cli(["principal", "reinstate", str(backup), "--data", str(data)]) == ExitStatus.DONE
     assert listed(data, capsys)["managed_policies"] == [SIGN.arn]
     assert CredentialStore(HostDisk(data / "authentication"), SystemRandomness()).current.policies == (SIGN, LIMIT)

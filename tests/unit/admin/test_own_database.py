@@ -73,7 +73,7 @@ def test_commands_log_in_as_the_coordinator_if_they_can(tmp_path: Path) -> None:
 def report(*further: metrics.Sample, version: str | None = "4.1.5", **standings: str) -> MonitoringReport:
     """Return what an agent reports. That of version 0.3 tells no version of Patroni."""
     samples = [metrics.DATABASE_SERVER_STATE_METRIC.sample(1, *one) for one in standings.items()]
-    samples += [metrics.PATRONI_VERSION_SAFE_METRIC.sample(1, host, version) for host in standings if version]
+    samples += [metrics.PATRONI_SAFE_FOR_FAILOVER_METRIC.sample(1, host, version) for host in standings if version]
     return MonitoringReport("", (*samples, *further))
 
 
@@ -99,7 +99,10 @@ def test_status_names_each_server_and_what_is_wrong() -> None:
         (report(a="synchronous", b="standby"), "no primary"),
         (report(a="primary", version="3.0.2"), "on a runs Patroni 3.0.2, which can lose keys"),
         (report(a="primary", version=None), "on a may run a Patroni that loses keys"),
-        (report(metrics.DATABASE_DISK_FREE.sample(5 << 20, "a"), a="primary"), "the disk of a is full: 5 MiB"),
+        (
+            report(metrics.DATABASE_DISK_FREE_BYTES_METRIC.sample(5 << 20, "a"), a="primary"),
+            "the disk of a is full: 5 MiB",
+        ),
     ],
 )
 def test_status_names_what_endangers_the_database(agent: MonitoringReport, told: str) -> None:
@@ -108,6 +111,6 @@ def test_status_names_what_endangers_the_database(agent: MonitoringReport, told:
 
 
 def test_status_warns_of_data_that_was_set_aside() -> None:
-    agent = report(metrics.OLD_DATA_DIRECTORIES_GAUGE.sample(1, "c"), a="primary", b="synchronous", c="standby")
+    agent = report(metrics.OLD_DATA_DIRECTORIES_METRIC.sample(1, "c"), a="primary", b="synchronous", c="standby")
     (warning,) = database_servers.list_warnings(database_servers.list_servers(agent))
     assert "on c was copied anew" in warning

@@ -16,9 +16,9 @@ from keystead.host.endpoint import RootCredentials, read_credentials, write_cred
 from keystead.host.system import HostDisk
 from keystead.host.terminal import ExitStatus
 from keystead.identifiers import AccountId
-from keystead.persistence.domain_directory import publish_format_level
+from keystead.persistence.domain_directory import publish_data_format_level
 from keystead.persistence.sealed_file import SealedFile
-from keystead.primitives.labels import Label
+from keystead.primitives.labels import DomainSeparationLabel
 from keystead.primitives.randomness import SystemRandomness
 from keystead.services.authentication.credentials import CredentialStore
 from tests.simulators.identity_trail import initialize_authentication
@@ -125,10 +125,10 @@ def test_the_root_users_access_key_is_changed_without_a_pause(shell: Shell, data
 def test_restored_data_gets_an_access_key_again(shell: Shell, data: Path) -> None:
     """That of a host in production keeps none in clear. Where each role has its user, it stays so."""
     (data / "credentials").unlink()
-    reached = endpoint.Endpoint("http://127.0.0.1:7600", "us-east-1", isolation=endpoint.PER_SERVICE_ISOLATION)
+    reached = endpoint.Endpoint("http://127.0.0.1:7600", "us-east-1", isolation=endpoint.SEPARATE_UNIX_USERS_MODE)
     endpoint.write_endpoint(data, reached)
     assert not endpoint.should_store_credentials(data)
-    endpoint.write_endpoint(data, replace(reached, isolation=endpoint.SINGLE_USER_ISOLATION))
+    endpoint.write_endpoint(data, replace(reached, isolation=endpoint.SHARED_UNIX_USER_MODE))
     assert "AWS_ACCESS_KEY_ID" not in endpoint.build_client_environment(data)
     made = shell.told("key", "root")
     assert endpoint.build_client_environment(data)["AWS_ACCESS_KEY_ID"] == made["AccessKeyId"]
@@ -190,11 +190,13 @@ def test_a_register_of_an_earlier_version_gets_keys_after_the_upgrade(shell: She
     disk = HostDisk(data / "authentication")
     register = CredentialStore(disk, SystemRandomness()).identities
     disk.remove("credentials.sealed")
-    SealedFile(disk, "credentials", Label.CREDENTIALS, SystemRandomness()).save(msgpack.encode(register))
+    SealedFile(disk, "credentials", DomainSeparationLabel.CREDENTIALS, SystemRandomness()).save(
+        msgpack.encode(register)
+    )
     before = disk.read("credentials.sealed")
     assert shell.status("replace-keys") == ExitStatus.REFUSED
     assert disk.read("credentials.sealed") == before
-    publish_format_level(HostDisk(data / "domain"), 3)
+    publish_data_format_level(HostDisk(data / "domain"), 3)
     assert shell.told("replace-keys", "--only", "sessions")["replaced"] == [
         "register",
         "sessions",

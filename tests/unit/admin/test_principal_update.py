@@ -12,7 +12,7 @@ import pytest
 from keystead.admin.iam import update_principal
 from keystead.host.system import HostDisk
 from keystead.host.terminal import ExitStatus
-from keystead.persistence.domain_directory import publish_format_level
+from keystead.persistence.domain_directory import publish_data_format_level
 from tests.unit.admin.test_principal import ACCOUNT, Shell, data, shell  # noqa: F401, fixtures
 from tests.unit.services.authentication.test_web_identity import GITHUB, trust
 
@@ -109,7 +109,7 @@ def test_a_wrong_update_changes_nothing(guarded: Shell, arguments: tuple[str, ..
 
 
 def test_check_lists_statements_whose_meaning_has_changed(shell: Shell, tmp_path: Path) -> None:
-    publish_format_level(HostDisk(tmp_path / "domain"), 3)
+    publish_data_format_level(HostDisk(tmp_path / "domain"), 3)
     shell.told("replace-keys")
     listing = {"Effect": "Deny", "Action": "s3:List*", "Resource": "arn:aws:s3:::*"}
     shell.told("put", "user/changed", "--policy", write_policy(tmp_path / "changed", EVERYTHING, listing))

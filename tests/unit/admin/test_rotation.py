@@ -74,7 +74,7 @@ class FakeCoordinator(ChannelHandler):
 
     def _answer(self, request: Request) -> RotationStatus | ErrorResponse:
         if isinstance(request, RotationCommandRequest):
-            FakeCoordinator.orders.append(verify_rotation_command(request, KEY.public))
+            FakeCoordinator.orders.append(verify_rotation_command(request, KEY.public_key))
             if self.denies:
                 return ErrorResponse(RotationDenied.number, "no rotation is under way")
         return self.status

@@ -12,8 +12,8 @@ from keystead.core import metrics
 from keystead.core.protocols import monitoring
 from keystead.host import service_names
 from keystead.host.endpoint import (
-    PER_SERVICE_ISOLATION,
-    SINGLE_USER_ISOLATION,
+    SEPARATE_UNIX_USERS_MODE,
+    SHARED_UNIX_USER_MODE,
     Endpoint,
     fetch_component_health,
     write_endpoint,
@@ -58,8 +58,10 @@ def test_the_service_is_asked_where_it_listens(tmp_path: Path, monkeypatch: pyte
 
 def test_clocks_that_differ_are_a_warning_where_proofs_fail() -> None:
     """From five seconds on."""
-    others = [metrics.HOST_CLOCK_OFFSET.sample(ahead, name) for name, ahead in (("host-b", 4.9), ("host-c", -5.0))]
-    told = monitoring.MonitoringReport("", (*others, metrics.DATABASE_CLOCK_OFFSET.sample(600.0)))
+    others = [
+        metrics.HOST_CLOCK_OFFSET_METRIC.sample(ahead, name) for name, ahead in (("host-b", 4.9), ("host-c", -5.0))
+    ]
+    told = monitoring.MonitoringReport("", (*others, metrics.DATABASE_CLOCK_OFFSET_METRIC.sample(600.0)))
     (warning,) = host_status.find_clock_warnings(told)
     assert "that of host-c is 5 s behind, that of the database is 600 s ahead" in warning
     assert host_status.find_clock_warnings(monitoring.MonitoringReport("", tuple(others[:1]))) == []
@@ -70,9 +72,9 @@ def test_the_front_end_is_asked_wherever_it_runs(tmp_path: Path, monkeypatch: py
     monkeypatch.chdir(tmp_path)
     (tmp_path / "run").mkdir()
     address = host_status._find_monitoring_address  # noqa: SLF001 - what is asked
-    assert address(service_names.CRYPTOGRAPHY) == "unix:run/cryptography.monitoring.sock"
+    assert address(service_names.FRONT_END_SERVICE) == "unix:run/cryptography.monitoring.sock"
     (tmp_path / "run" / "coordinator.sock").symlink_to("/run/keystead/coordinator/socket")
-    assert address(service_names.CRYPTOGRAPHY) == "unix:/run/keystead/cryptography/monitoring"
+    assert address(service_names.FRONT_END_SERVICE) == "unix:/run/keystead/cryptography/monitoring"
 
 
 def test_a_certificate_that_ends_soon_is_a_warning() -> None:
@@ -118,7 +120,7 @@ def test_a_backup_that_cannot_be_restored_is_a_warning() -> None:
 
 def test_an_older_register_in_the_database_is_told() -> None:
     """So is a register with the one key of version 0.2."""
-    own, went_back = metrics.IDENTITY_KEYS_ROTATABLE_METRIC, metrics.IDENTITY_STORE_ROLLBACKS
+    own, went_back = metrics.IDENTITY_STORE_UPGRADED_METRIC, metrics.IDENTITY_STORE_ROLLBACKS_METRIC
     told = [(own.sample(1), went_back.sample(0)), (own.sample(1), went_back.sample(2)), (own.sample(0),)]
     told.append((metrics.IDENTITY_STORE_KEY_MISSING_METRIC.sample(1),))
     warnings = [host_status.find_identity_store_warnings(monitoring.MonitoringReport("", samples)) for samples in told]
@@ -132,9 +134,9 @@ def test_a_production_host_warns_of_an_identity_service_without_names() -> None:
     without, with_names = (
         monitoring.MonitoringReport("", (metrics.ACCEPTED_HOST_NAME_COUNT_METRIC.sample(count),)) for count in (0, 1)
     )
-    assert "Set names" in host_status.find_identity_name_warnings(without, PER_SERVICE_ISOLATION)[0]
-    assert host_status.find_identity_name_warnings(with_names, PER_SERVICE_ISOLATION) == []
-    assert host_status.find_identity_name_warnings(without, SINGLE_USER_ISOLATION) == []
+    assert "Set names" in host_status.warn_if_any_host_name_accepted(without, SEPARATE_UNIX_USERS_MODE)[0]
+    assert host_status.warn_if_any_host_name_accepted(with_names, SEPARATE_UNIX_USERS_MODE) == []
+    assert host_status.warn_if_any_host_name_accepted(without, SHARED_UNIX_USER_MODE) == []
 
 
 def test_front_ends_of_the_first_version_are_understood() -> None:

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 from cryptography import x509
 
-from keystead.admin.provision.up import UpOptions, _bind_derived_port, build_plan, check_root_secrets_exist
+from keystead.admin.provision.up import UpOptions, _bind_identity_service_port, build_plan, check_root_secrets_exist
 from keystead.errors import ForbiddenError, OperatorError, UsageError
 from keystead.host.data_directory import REGIONS_DIRECTORY, DataDirectory, Installation
 from keystead.host.listener import bind_listener
@@ -38,7 +38,7 @@ def options(data: Path, **changed: Any) -> UpOptions:
 def regions(directory: DataDirectory, *asked: str) -> tuple[str, ...]:
     """Return the regions of a start with these options."""
     plan = build_plan(directory, options(directory.path, regions=asked), 3, 7600)
-    assert StartupPlan.from_argument(plan.to_argument()) == plan
+    assert StartupPlan.from_json(plan.to_json()) == plan
     return plan.regions
 
 
@@ -193,7 +193,7 @@ def test_a_certificate_is_followed_where_its_link_leads_later(tmp_path: Path) ->
     link.symlink_to(certificate)
     plan = build_plan(DataDirectory(tmp_path / "data"), options(tmp_path, tls_cert=link, tls_key=key), 3, 7600)
     assert plan.tls_cert == link
-    assert StartupPlan.from_argument(plan.to_argument()) == plan
+    assert StartupPlan.from_json(plan.to_json()) == plan
 
 
 def test_a_restored_directory_without_any_root_slot_is_not_started(tmp_path: Path) -> None:
@@ -232,7 +232,7 @@ def test_each_module_of_the_first_start_gets_its_device(tmp_path: Path) -> None:
     directory, files = DataDirectory(tmp_path / "data"), devices(tmp_path, 3)
     plan = build_plan(directory, options(directory.path, devices=files), 3, 7600)
     assert (plan.modules, [one.token for one in plan.devices]) == (3, ["0", "1", "2"])
-    assert StartupPlan.from_argument(plan.to_argument()).devices[0].pin_file == str(tmp_path / "pin")
+    assert StartupPlan.from_json(plan.to_json()).devices[0].pin_file == str(tmp_path / "pin")
     completed(directory.path, "us-east-1")
     write_hsm_configuration(directory.path / "module-1", plan.devices[0])
     assert build_plan(directory, options(directory.path, devices=files), 3, 7600).devices == plan.devices
@@ -250,9 +250,9 @@ def test_devices_are_refused_where_modules_would_not_use_them(tmp_path: Path) ->
 def test_the_identity_port_follows_the_front_end_unless_it_is_taken() -> None:
     with bind_listener("127.0.0.1", 0) as other:
         port = other.getsockname()[1]
-        with _bind_derived_port("127.0.0.1", port - 90) as listener:
+        with _bind_identity_service_port("127.0.0.1", port - 90) as listener:
             assert listener.getsockname()[1] != port
-    with _bind_derived_port("127.0.0.1", port - 90) as listener:
+    with _bind_identity_service_port("127.0.0.1", port - 90) as listener:
         assert listener.getsockname()[1] == port
-    with _bind_derived_port("127.0.0.1", 65_535) as listener:
+    with _bind_identity_service_port("127.0.0.1", 65_535) as listener:
         assert listener.getsockname()[1] > 0

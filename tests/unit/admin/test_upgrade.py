@@ -19,13 +19,13 @@ from keystead.core.protocols.coordination import (
     RESPONSE_CODEC,
     ErrorResponse,
     FormatLevelStatus,
-    ProcessFormatLevel,
     RaiseFormatLevelRequest,
     Response,
+    SupportedFormatLevel,
 )
 from keystead.errors import ProcessesTooOld
 from keystead.host.data_directory import DataDirectory, Installation
-from keystead.host.endpoint import PER_SERVICE_ISOLATION, SINGLE_USER_ISOLATION, Endpoint, write_endpoint
+from keystead.host.endpoint import SEPARATE_UNIX_USERS_MODE, SHARED_UNIX_USER_MODE, Endpoint, write_endpoint
 from keystead.host.terminal import ExitStatus
 from keystead.transport.unix import UnixNetwork
 
@@ -57,9 +57,9 @@ class FakeCoordinator(ChannelHandler):
             return ErrorResponse(ProcessesTooOld.number, "the format level is not supported by module-1")
         if raises:
             FakeCoordinator.level = MAX_SUPPORTED_FORMAT_LEVEL
-        module = ProcessFormatLevel("module-1", self.module_reads)
+        module = SupportedFormatLevel("module-1", self.module_reads)
         return FormatLevelStatus(
-            self.level, self.newest, (module,), (ProcessFormatLevel("cryptography", MAX_SUPPORTED_FORMAT_LEVEL),)
+            self.level, self.newest, (module,), (SupportedFormatLevel("cryptography", MAX_SUPPORTED_FORMAT_LEVEL),)
         )
 
 
@@ -155,7 +155,7 @@ def test_processes_of_the_old_version_are_named(
 
 
 @pytest.mark.parametrize(
-    ("isolation", "noted"), [(SINGLE_USER_ISOLATION, MAX_SUPPORTED_FORMAT_LEVEL), (PER_SERVICE_ISOLATION, 0)]
+    ("isolation", "noted"), [(SHARED_UNIX_USER_MODE, MAX_SUPPORTED_FORMAT_LEVEL), (SEPARATE_UNIX_USERS_MODE, 0)]
 )
 def test_older_versions_refuse_the_data_directory_afterwards(data: Path, isolation: str, noted: int) -> None:
     """Those of ``keystead up`` alone: it would run without its coordinator. Production hosts have no such command."""

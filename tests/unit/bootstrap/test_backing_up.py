@@ -38,7 +38,7 @@ from keystead.errors import ForbiddenError, OperatorError, UsageError
 from keystead.host.data_directory import DataDirectory, Installation
 from keystead.host.safe_paths import write_new_file
 from keystead.host.system import HostDisk
-from keystead.persistence.domain_directory import DomainDocuments, publish_genesis
+from keystead.persistence.domain_directory import DomainTokenFiles, publish_genesis_document
 from keystead.persistence.engine import open_database_context
 from keystead.persistence.rotations import SqlRotationRepository
 from keystead.persistence.sqlite import Connection, connect_to_read, upgrade
@@ -183,7 +183,7 @@ def data(tmp_path: Path) -> Path:
 def founded(tmp_path: Path, domain: MemorySlotDomain) -> Path:
     """Return the data directory of a domain that was founded."""
     data = tmp_path / "data"
-    publish_genesis(HostDisk(data / "domain", public=True), domain.genesis)
+    publish_genesis_document(HostDisk(data / "domain", public=True), domain.genesis)
     upgrade(data / "repository.sqlite")
     decided = Installation(account_id="123456789012", region="us-east-1", domain=domain.state.domain.hex())
     DataDirectory(data).complete_initialization(decided)
@@ -228,7 +228,7 @@ def test_a_coordinator_learns_of_a_backup(data: Path, tmp_path: Path) -> None:
 
     async def known_needs() -> None:
         async with open_database_context(str(data / "repository.sqlite")) as database:
-            needs = SqlRotationRepository(database).list_backup_domain_keys
+            needs = SqlRotationRepository(database).list_domain_keys_needed_by_backups
             assert sorted(await needs(manifest.taken - 1), key=len) == [frozenset(), frozenset({b"a" * 16, b"b" * 16})]
             assert await needs(manifest.taken + 1) == [frozenset({b"a" * 16, b"b" * 16})]
             assert await needs(manifest.taken + 2) == []
@@ -346,7 +346,7 @@ def test_a_backup_in_which_the_domain_changed_is_copied_again(
 def test_what_rests_under_a_domain_key_that_is_being_added_is_in_a_backup(rotated: Rotated, tmp_path: Path) -> None:
     """Members that have it seal under it, while another is waited for."""
     token = rotated.domain.propose(AddDomainKey())
-    DomainDocuments(rotated.disk).publish_pending_token(token)
+    DomainTokenFiles(rotated.disk).publish_pending_token(token)
     rotated.domain.install(token)
     coming = rotated.domain.state.newest_key_id
     rotated.keep("key", coming, coming)

@@ -112,4 +112,4 @@ def _keep(path: Path, submission: TokenSubmission) -> None:
 
 async def _recorded(path: Path, submission: TokenSubmission) -> None:
     async with open_database_context(str(path)) as database:
-        await SqlTokenRepository(database).save_submission(submission)
+        await SqlTokenRepository(database).save_submitted_domain_token(submission)

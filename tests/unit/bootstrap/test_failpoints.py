@@ -14,17 +14,17 @@ from keystead.bootstrap.runtime.process import (
     FAILPOINT_VARIABLE,
     arm_failpoints,
 )
-from keystead.core.failpoints import DurableStep, durable, set_failpoint_hook
+from keystead.core.failpoints import DurableWriteKind, mark_durable_write, set_failpoint_hook
 from keystead.errors import OperatorError
 
 SOME = "after-module-file"
 PROGRAM = """
 import os
 from keystead.bootstrap.runtime.process import arm_failpoints
-from keystead.core.failpoints import DurableStep, durable
+from keystead.core.failpoints import DurableWriteKind, mark_durable_write
 arm_failpoints(os.environ)
-for step in [*DurableStep, *DurableStep]:
-    with durable(step):
+for step in [*DurableWriteKind, *DurableWriteKind]:
+    with mark_durable_write(step):
         pass
 """
 
@@ -67,9 +67,9 @@ def test_of_several_places_the_first_that_is_reached_counts(monkeypatch: pytest.
     sent: list[signal.Signals] = []
     monkeypatch.setattr(signal, "raise_signal", sent.append)
     arm_failpoints({ENABLE_FAILPOINTS_VARIABLE: "1", FAILPOINT_VARIABLE: f"{SOME},before-stage:kill"})
-    with durable(DurableStep.FENCE):
+    with mark_durable_write(DurableWriteKind.FENCE):
         assert sent == []
-    with durable(DurableStep.STAGE):
+    with mark_durable_write(DurableWriteKind.STAGE):
         assert sent == [signal.SIGKILL]
 
 
@@ -80,7 +80,7 @@ def test_the_time_of_being_there_is_counted(monkeypatch: pytest.MonkeyPatch) -> 
     arm_failpoints({ENABLE_FAILPOINTS_VARIABLE: "1", FAILPOINT_VARIABLE: f"{SOME}:stop:3"})
     seen = []
     for _ in range(5):
-        with durable(DurableStep.DECISION), durable(DurableStep.MODULE_FILE):
+        with mark_durable_write(DurableWriteKind.DECISION), mark_durable_write(DurableWriteKind.MODULE_FILE):
             pass
         seen.append(list(sent))
     assert seen == [[], [], [signal.SIGSTOP], [signal.SIGSTOP], [signal.SIGSTOP]]

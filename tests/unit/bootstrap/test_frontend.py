@@ -9,9 +9,9 @@ import pytest
 
 from keystead.bootstrap.frontend import serve
 from keystead.errors import OperatorError
-from keystead.host.config.schema import CryptographyConfiguration, KeyRegionConfiguration
+from keystead.host.config.schema import CryptographyConfiguration, RegionWithDatabaseConfiguration
 from keystead.host.config.toml_io import dump
-from keystead.persistence.engine import require_known_revision
+from keystead.persistence.engine import require_supported_database_schema
 from keystead.persistence.sqlite import connect_to_write, upgrade
 from keystead.primitives.openssh import OperatorKey
 from keystead.primitives.randomness import SystemRandomness
@@ -29,9 +29,9 @@ def configuration(tmp_path: Path) -> CryptographyConfiguration:
     )
 
 
-def region(path: Path, **changed: Any) -> KeyRegionConfiguration:
+def region(path: Path, **changed: Any) -> RegionWithDatabaseConfiguration:
     """Return a region whose domain and repository do not exist."""
-    told = KeyRegionConfiguration(
+    told = RegionWithDatabaseConfiguration(
         "us-east-1", str(path / "domain"), "00" * 32, [], repository=str(path / "repository.sqlite")
     )
     return msgspec.structs.replace(told, **changed)
@@ -76,4 +76,4 @@ def test_a_repository_that_a_newer_version_upgraded_is_refused(tmp_path: Path) -
     upgrade(path)
     connect_to_write(path).execute("UPDATE alembic_version SET version_num = '9999'")
     with pytest.raises(OperatorError, match="install a newer version"):
-        asyncio.run(require_known_revision(str(path)))
+        asyncio.run(require_supported_database_schema(str(path)))

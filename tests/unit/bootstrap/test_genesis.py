@@ -10,7 +10,7 @@ from keystead.core.domain import genesis
 from keystead.core.domain.change_request import AddDomainKey
 from keystead.core.domain.quorum import OperatorThreshold, QuorumRules
 from keystead.core.domain.state import Permission
-from keystead.core.domain.succession import verify_next_token
+from keystead.core.domain.succession import verify_next_domain_token
 from keystead.errors import NotPinned
 from keystead.identifiers import DomainId
 from keystead.primitives.openssh import OperatorKey
@@ -111,7 +111,7 @@ def test_the_first_key_is_asked_for_as_every_later_change() -> None:
         state = genesis.verify_genesis(encoded)
         clock = blank.domain.clock
         token = await propose_first_domain_key(blank.clients["module-2"], encoded, blank.founders, clock, blank.dice)
-        successor = verify_next_token(state, state.domain, token, clock.now())
+        successor = verify_next_domain_token(state, state.domain, token, clock.now())
         assert successor.request.change == AddDomainKey()
         assert len(successor.state.domain_keys) == 1
         assert [host.module.membership.installed_domain.state.version for host in blank.domain.hosts] == [0, 0]

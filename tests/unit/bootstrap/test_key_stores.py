@@ -28,8 +28,8 @@ def test_the_examples_of_the_guide_can_be_used(tmp_path: Path) -> None:
 def test_a_module_is_told_of_a_key_store_service_by_its_public_key(tmp_path: Path) -> None:
     """Any other file is refused."""
     key, file = person("key stores").key, tmp_path / "operator_key.pub"
-    file.write_text(f"{key.public_line}\n")
-    assert load_trusted_key(file, "key_stores") == key.public
+    file.write_text(f"{key.openssh_public_key}\n")
+    assert load_trusted_key(file, "key_stores") == key.public_key
     file.write_text("ssh-rsa AAAA\n")
     with pytest.raises(OperatorError, match="not the OpenSSH public key"):
         load_trusted_key(file, "key_stores")

@@ -9,12 +9,12 @@ import pytest
 
 from keystead.bootstrap.runtime.trust_anchors import (
     PARTNER_DOMAIN_POLL_INTERVAL_SECONDS,
-    PartnerDomains,
+    TrustedRegions,
     watch_partner_domains,
 )
 from keystead.core.domain.change_request import AddDomainKey
 from keystead.errors import OperatorError
-from keystead.host.config.schema import PartnerDomain, PartnersConfiguration
+from keystead.host.config.schema import PartnerDomain, TrustedRegionsConfiguration
 from keystead.host.config.toml_io import dump
 from keystead.host.system import HostDisk
 from tests.simulators.loop import simulate
@@ -33,7 +33,7 @@ def domain() -> ModuleDomain:
 def written(folder: Path, domain: str) -> Path:
     """Pin a domain for the far region, and return the configuration file."""
     file = folder / "partners.toml"
-    file.write_text(dump(PartnersConfiguration([PartnerDomain(FAR, str(folder / "domain"), domain)])))
+    file.write_text(dump(TrustedRegionsConfiguration([PartnerDomain(FAR, str(folder / "domain"), domain)])))
     return file
 
 
@@ -42,9 +42,9 @@ def test_a_partner_is_known_as_new_as_its_documents(tmp_path: Path, domain: Modu
     disk = HostDisk(tmp_path / "domain", public=True)
     domain.publish(disk, 0)
     domain.publish(disk, 1)
-    partners = PartnerDomains(written(tmp_path, domain.state.domain.hex()))
+    partners = TrustedRegions(written(tmp_path, domain.state.domain.hex()))
     assert partners.get_domain_state(FAR) is None
-    assert not partners.is_region_untrusted(NEAR)  # not read yet
+    assert not partners.is_known_to_exclude(NEAR)  # not read yet
     partners.refresh()
     first = partners.get_domain_state(FAR)
     assert first is not None
@@ -53,17 +53,17 @@ def test_a_partner_is_known_as_new_as_its_documents(tmp_path: Path, domain: Modu
     partners.refresh()
     assert partners.get_domain_state(FAR) == domain.state
     assert partners.get_domain_state(NEAR) is None
-    assert [partners.is_region_untrusted(one) for one in (NEAR, FAR)] == [True, False]
+    assert [partners.is_known_to_exclude(one) for one in (NEAR, FAR)] == [True, False]
 
 
 def test_another_domain_than_the_pinned_one_is_no_partner(tmp_path: Path, domain: ModuleDomain) -> None:
     """The id decides, whoever wrote the documents."""
     domain.publish(HostDisk(tmp_path / "domain", public=True), 0)
-    partners = PartnerDomains(written(tmp_path, bytes(32).hex()))
+    partners = TrustedRegions(written(tmp_path, bytes(32).hex()))
     with pytest.raises(OperatorError, match="does not contain a valid chain of tokens"):
         partners.refresh()
     assert partners.get_domain_state(FAR) is None
-    assert not partners.is_region_untrusted(NEAR)
+    assert not partners.is_known_to_exclude(NEAR)
 
 
 def test_a_module_without_partners_goes_on_and_what_is_wrong_is_told_once(tmp_path: Path) -> None:
@@ -76,8 +76,8 @@ def test_a_module_without_partners_goes_on_and_what_is_wrong_is_told_once(tmp_pa
         told.set()
 
     async def story() -> None:
-        following = asyncio.create_task(watch_partner_domains(PartnerDomains(tmp_path / "none.toml"), complain))
-        wrong = asyncio.create_task(watch_partner_domains(PartnerDomains(written(tmp_path, "no id")), complain))
+        following = asyncio.create_task(watch_partner_domains(TrustedRegions(tmp_path / "none.toml"), complain))
+        wrong = asyncio.create_task(watch_partner_domains(TrustedRegions(written(tmp_path, "no id")), complain))
         await told.wait()
         await asyncio.sleep(2 * PARTNER_DOMAIN_POLL_INTERVAL_SECONDS)
         following.cancel()
@@ -91,14 +91,14 @@ WATCH_UNDER_SECCOMP = """
 import asyncio, os, sys
 from pathlib import Path
 from keystead.bootstrap.runtime.process import run_event_loop
-from keystead.bootstrap.runtime.trust_anchors import PartnerDomains, watch_partner_domains
+from keystead.bootstrap.runtime.trust_anchors import TrustedRegions, watch_partner_domains
 from keystead.primitives.process_hardening import harden_process
 os.cpu_count = lambda: len(os.sched_getaffinity(0))  # how Python 3.13 sizes a thread pool
 assert harden_process(strict=False, confined=True).confined
 
 async def print_first_problem():
     problems = asyncio.Queue()
-    watcher = asyncio.create_task(watch_partner_domains(PartnerDomains(Path(sys.argv[1])), problems.put_nowait))
+    watcher = asyncio.create_task(watch_partner_domains(TrustedRegions(Path(sys.argv[1])), problems.put_nowait))
     print(await problems.get())
     watcher.cancel()
 

@@ -15,12 +15,12 @@ from keystead.admin.recovery.commands import (
     MIN_PASSPHRASE_LENGTH,
     begin_recovery,
     choose_passphrase,
-    create_modules,
+    create_replacement_modules,
     list_modules_added_by_recovery,
     read_passphrases,
     select_recovery_member,
 )
-from keystead.admin.recovery.member import RecoveryMember, create_member, open_member
+from keystead.admin.recovery.member import RecoveryMember, create_offline_module, load_offline_module
 from keystead.core.domain.change_request import (
     APPROVED_REQUEST_CODEC,
     AddDomainKey,
@@ -35,7 +35,7 @@ from keystead.errors import ForbiddenError, FormatError, NotFoundError, Operator
 from keystead.host.data_directory import DataDirectory, Installation
 from keystead.host.system import HostClock, HostDisk
 from keystead.identifiers import ModuleId
-from keystead.persistence.domain_directory import DomainDirectory, DomainDocuments, publish_genesis
+from keystead.persistence.domain_directory import DomainDirectory, DomainTokenFiles, publish_genesis_document
 from keystead.primitives import sealing
 from keystead.primitives.secret import Secret
 from keystead.primitives.signatures import IdentityPublicKey
@@ -53,10 +53,10 @@ class Place:
         self.domain.clock.time = HostClock().now()  # the member uses this clock
         self.domain.found()
         self.disk = HostDisk(folder / "domain", public=True)
-        publish_genesis(self.disk, self.domain.genesis)
-        self.documents = DomainDocuments(self.disk)
+        publish_genesis_document(self.disk, self.domain.genesis)
+        self.documents = DomainTokenFiles(self.disk)
         self.change(AddDomainKey())
-        with create_member(self.medium, self.view, passphrase()) as member:
+        with create_offline_module(self.medium, self.view, passphrase()) as member:
             self.member = self.listed(member, MemberRole.RECOVERY)
         self.change(AddMember(self.member))
 
@@ -104,11 +104,11 @@ def test_it_follows_whatever_happened_while_it_was_away(place: Place) -> None:
     """After two more changes it gets the newest domain keys, and a wrong passphrase leaves the medium unchanged."""
     place.change(AddDomainKey())
     place.change(AddDomainKey())
-    with open_member(place.medium, place.view, passphrase()) as member:
+    with load_offline_module(place.medium, place.view, passphrase()) as member:
         assert member.propose_sealing_key().offer
     with (
         pytest.raises(ForbiddenError, match="passphrase is wrong"),
-        open_member(place.medium, place.view, passphrase("another")),
+        load_offline_module(place.medium, place.view, passphrase("another")),
     ):
         pass
 
@@ -116,12 +116,15 @@ def test_it_follows_whatever_happened_while_it_was_away(place: Place) -> None:
 def test_an_older_copy_of_the_medium_takes_over_nothing(place: Place, tmp_path: Path) -> None:
     """After a renewal only the medium with the new sealing key can continue."""
     shutil.copytree(place.medium, tmp_path / "copy")
-    with open_member(place.medium, place.view, passphrase()) as member:
+    with load_offline_module(place.medium, place.view, passphrase()) as member:
         offer = member.propose_sealing_key().offer
     place.change(RenewSealingKey(offer))
-    with open_member(place.medium, place.view, passphrase()) as member:
+    with load_offline_module(place.medium, place.view, passphrase()) as member:
         assert member.confirm_sealing_key_destruction().attestation
-    with pytest.raises(ForbiddenError, match="older copy"), open_member(tmp_path / "copy", place.view, passphrase()):
+    with (
+        pytest.raises(ForbiddenError, match="older copy"),
+        load_offline_module(tmp_path / "copy", place.view, passphrase()),
+    ):
         pass
 
 
@@ -129,10 +132,10 @@ def test_older_documents_than_it_has_seen_are_refused(place: Place, tmp_path: Pa
     """Recovering with older documents would undo changes of the domain."""
     shutil.copytree(tmp_path / "domain", tmp_path / "former")
     place.change(AddDomainKey())
-    with open_member(place.medium, place.view, passphrase()):
+    with load_offline_module(place.medium, place.view, passphrase()):
         pass
     former = DomainDirectory(HostDisk(tmp_path / "former"), place.domain.state.domain_id)
-    with pytest.raises(ForbiddenError, match="is older than"), open_member(place.medium, former, passphrase()):
+    with pytest.raises(ForbiddenError, match="is older than"), load_offline_module(place.medium, former, passphrase()):
         pass
 
 
@@ -140,7 +143,7 @@ def test_a_token_without_its_promises_is_not_followed(place: Place) -> None:
     """Write access to the documents is not enough to lead the member to a token that no other member promised."""
     view = place.view
     place.documents.publish_installed_token(place.domain.state.version + 1, place.domain.propose(AddDomainKey()), {})
-    with pytest.raises(ForbiddenError, match="cannot apply"), open_member(place.medium, view, passphrase()):
+    with pytest.raises(ForbiddenError, match="cannot apply"), load_offline_module(place.medium, view, passphrase()):
         pass
 
 
@@ -148,7 +151,7 @@ class Taken(Exception):
     """The disk was removed."""
 
 
-class Interrupted(DomainDocuments):
+class Interrupted(DomainTokenFiles):
     """Documents on a disk that is removed before or after a write."""
 
     def __init__(self, place: Place, when: str) -> None:
@@ -179,25 +182,30 @@ def test_an_interrupted_recovery_goes_on(place: Place, when: str) -> None:
     request = RecoverDomain(tuple(sorted(members, key=lambda one: one.id)))
     approved = APPROVED_REQUEST_CODEC.decode(place.domain.approved(request))
     version = place.domain.state.version
-    with pytest.raises(Taken), open_member(place.medium, place.view, passphrase()) as member:
-        member.install_request(approved, Interrupted(place, when))
-    with open_member(place.medium, place.view, passphrase()) as member:
+    with pytest.raises(Taken), load_offline_module(place.medium, place.view, passphrase()) as member:
+        member.apply_approved_change(approved, Interrupted(place, when))
+    with load_offline_module(place.medium, place.view, passphrase()) as member:
         if when == "before it is published":  # already promised
             with pytest.raises(PromiseBroken):
-                member.install_request(APPROVED_REQUEST_CODEC.decode(place.domain.approved(request)), place.documents)
+                member.apply_approved_change(
+                    APPROVED_REQUEST_CODEC.decode(place.domain.approved(request)), place.documents
+                )
         if when:
-            assert member.install_request(approved, place.documents) == version + 1
+            assert member.apply_approved_change(approved, place.documents) == version + 1
     assert place.view.state.version == version + 1
     assert place.view.state.active_member_ids == {one.id for one in members}
 
 
 def test_a_medium_is_never_overwritten(place: Place, tmp_path: Path) -> None:
     """An existing member is opened again. A directory with other files is refused."""
-    with create_member(place.medium, place.view, passphrase()) as member:
+    with create_offline_module(place.medium, place.view, passphrase()) as member:
         assert place.listed(member, MemberRole.RECOVERY) == place.member
-    with pytest.raises(ForbiddenError, match="not empty"), create_member(tmp_path, place.view, passphrase()):
+    with pytest.raises(ForbiddenError, match="not empty"), create_offline_module(tmp_path, place.view, passphrase()):
         pass
-    with pytest.raises(NotFoundError, match="does not contain"), open_member(tmp_path, place.view, passphrase()):
+    with (
+        pytest.raises(NotFoundError, match="does not contain"),
+        load_offline_module(tmp_path, place.view, passphrase()),
+    ):
         pass
 
 
@@ -218,10 +226,10 @@ def test_the_passphrase_is_one_line_of_a_file(tmp_path: Path) -> None:
 def test_requests_take_what_a_member_said_from_a_file(place: Place, tmp_path: Path) -> None:
     """The member's identity can add it, and is refused for other requests."""
     said = tmp_path / "recovery.identity"
-    with open_member(place.medium, place.view, passphrase()) as member:
+    with load_offline_module(place.medium, place.view, passphrase()) as member:
         said.write_bytes(encode_reply(UNSOLICITED_CALL_NUMBER, member.get_public_identity()))
     peers = LocalServicesClient(tmp_path)
-    assert peers.fetch_member(f"file:{said}", "recovery").id == place.member.id
+    assert peers.fetch_module_public_keys(f"file:{said}", "recovery").id == place.member.id
     with pytest.raises(FormatError):
         peers.fetch_proposed_sealing_key(f"file:{said}")
 
@@ -244,7 +252,7 @@ def test_new_modules_are_made_once_and_must_be_here(place: Place, tmp_path: Path
     """Their names are new. A request from another directory, or of another kind, is refused."""
     state, data = place.domain.state, tmp_path / "data"
     (data / "module-2").mkdir(parents=True)
-    made_here = create_modules(data, state)
+    made_here = create_replacement_modules(data, state)
     assert [one.name for one in made_here] == ["module-3", "module-4"]
     members = tuple(
         sorted((msgspec.structs.replace(place.member, role=MemberRole.ACTIVE), *made_here), key=lambda one: one.id)

@@ -8,7 +8,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from keystead.admin.domain.changes import build_operator_change
+from keystead.admin.domain.changes import build_change_to_add_operator
 from keystead.admin.domain.files import read_signatures
 from keystead.admin.domain.signing import load_key, sign_with_key_file
 from keystead.admin.iam.explain_policy import _read_grants
@@ -60,9 +60,9 @@ READERS: dict[str, tuple[str, Callable[[Path], object]]] = {
     "policy": (build_default_policy(AccountId("123456789012")), lambda file: read_policy(file, PolicyKind.KEY)[1]),
     "grants": (GRANTS, _read_grants),
     "configuration": ('account = "1"\nregions = ["a",\n"b"]\n', lambda file: load(file, Account)),
-    "public key": (f"{ADA.public_line}\n", lambda file: build_operator_change("Ada", file, ["govern"])),
-    "key of a service": (f"{ADA.public_line}\n", partial(load_trusted_key, field="key_stores")),
-    "private key": (ADA.dump().decode(), lambda file: load_key(file).public),
+    "public key": (f"{ADA.openssh_public_key}\n", lambda file: build_change_to_add_operator("Ada", file, ["govern"])),
+    "key of a service": (f"{ADA.openssh_public_key}\n", partial(load_trusted_key, field="key_stores")),
+    "private key": (ADA.dump().decode(), lambda file: load_key(file).public_key),
     "key that signs": (ADA.dump().decode(), lambda file: sign_with_key_file(file, b"request")),
     "key of a role": (ADA.dump().decode(), lambda file: load_operator_identity(str(file)).operator),
     "signature": (armor(ADA.sign(SSHSIG_NAMESPACE, b"request")), lambda file: read_signatures([file])),
@@ -97,7 +97,11 @@ def test_a_file_says_the_same_however_it_was_saved(tmp_path: Path, kind: str, sa
         ("grants", '{"Grants": [],}', "file does not contain grants: line 1, column 14, a comma after the last value"),
         ("configuration", 'account\u00a0= "1"', r"file is not TOML: .*line 1, column 8\): NO-BREAK SPACE"),
         ("configuration", 'account = "1",', r"file is not TOML: .*line 1, column 14\)"),
-        ("public key", ADA.public_line.replace("AAAA", "AA\u200bAA"), r"file, line 1, column 15 \(ZERO WIDTH SPACE\)"),
+        (
+            "public key",
+            ADA.openssh_public_key.replace("AAAA", "AA\u200bAA"),
+            r"file, line 1, column 15 \(ZERO WIDTH SPACE\)",
+        ),
         ("new passphrase", "six\u00a0words that dice have chosen", r"line 1, column 4 \(NO-BREAK SPACE\)"),
     ],
 )
@@ -112,8 +116,8 @@ def test_a_character_that_cannot_be_there_is_named(tmp_path: Path, kind: str, te
 def test_a_blank_between_the_parts_of_a_public_key_is_a_blank(tmp_path: Path) -> None:
     """Lines copied from a web page may contain other kinds of spaces."""
     file = tmp_path / "ada.pub"
-    file.write_text(ADA.public_line.replace(" ", "\u00a0"))
-    assert build_operator_change("Ada", file, []).operator.public == ADA.public
+    file.write_text(ADA.openssh_public_key.replace(" ", "\u00a0"))
+    assert build_change_to_add_operator("Ada", file, []).operator.public_key == ADA.public_key
 
 
 def test_what_is_no_text_is_refused_by_its_place() -> None:

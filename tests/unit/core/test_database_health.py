@@ -61,7 +61,7 @@ def test_servers_are_classified_by_what_they_say(statuses: dict[str, ServerStatu
     ("version", "is_safe"), [("3.0.2", False), ("4.0.5", False), ("4.0.6", True), ("4.0.10", True)]
 )
 def test_versions_of_patroni_are_compared_as_numbers(version: str, *, is_safe: bool) -> None:
-    assert database_health.is_safe_patroni(version) == is_safe
+    assert database_health.is_patroni_version_failover_safe(version) == is_safe
 
 
 @pytest.mark.parametrize(

@@ -14,7 +14,7 @@ from keystead.core.database_hosts import (
     list_trusted_hosts,
     plan_membership_change,
 )
-from keystead.core.protocols.introductions import DATABASE_CLIENT_USER, SERVER_CERTIFICATE_COMMON_NAME
+from keystead.core.protocols.introductions import POSTGRESQL_USER_NAME, SERVER_CERTIFICATE_COMMON_NAME
 from keystead.errors import Refusal
 from keystead.primitives import certificates, pinned_certificates
 from tests.simulators.database_hosts import SimulatedHost, make_domain_state
@@ -54,7 +54,7 @@ FORGERIES: dict[str, Callable[[], bytes]] = {
     "with the coordinator of another host": lambda: SimulatedHost("host-b", coordinator=A.coordinator).signed(),
     "with an address that adds a member": lambda: B.signed(address="b:1,x=https://x"),
     "with clients that are servers": lambda: B.signed(client_certificate=certificate(SERVER_CERTIFICATE_COMMON_NAME)),
-    "with the organization of another host": lambda: B.signed(client_certificate=certificate(DATABASE_CLIENT_USER, A)),
+    "with the organization of another host": lambda: B.signed(client_certificate=certificate(POSTGRESQL_USER_NAME, A)),
     "with two certificates in one": lambda: B.signed(
         server_certificate=certificate(SERVER_CERTIFICATE_COMMON_NAME) * 2
     ),

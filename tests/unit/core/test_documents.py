@@ -11,7 +11,7 @@ from keystead.core.domain import change_request
 from keystead.errors import FormatError
 
 DEPTH = 40
-HEAD = cbor2.dumps(change_request.DOCUMENT_PURPOSE_LABEL) + cbor2.dumps(1) + cbor2.dumps(bytes(32)) * 2
+HEAD = cbor2.dumps(change_request.CHANGE_REQUEST_TYPE_NAME) + cbor2.dumps(1) + cbor2.dumps(bytes(32)) * 2
 TAIL = cbor2.dumps(1) + cbor2.dumps(bytes(16))
 
 

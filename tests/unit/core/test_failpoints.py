@@ -9,21 +9,28 @@ from pathlib import Path
 import pytest
 
 import keystead
-from keystead.core.failpoints import FAILPOINTS, DurableStep, Failpoint, FailpointPosition, durable, set_failpoint_hook
+from keystead.core.failpoints import (
+    FAILPOINTS,
+    DurableWriteKind,
+    Failpoint,
+    FailpointPosition,
+    mark_durable_write,
+    set_failpoint_hook,
+)
 
 SOURCE = Path(keystead.__file__).parent
 REPOSITORIES = [
     SOURCE / "persistence" / f"{name}.py" for name in ("domain_tokens", "key_writer", "rewrapping", "rotations")
 ]
-READING = {"get_latest", "list_accepted", "list_abandoned"}
+READING = {"get_latest", "list_accepted_domain_tokens", "list_abandoned_domain_tokens"}
 """Methods that read within a transaction that may write, so that nothing changes meanwhile."""
 
 
 def steps_in(path: Path) -> Iterator[str]:
-    """Return the step of each ``with durable(DurableStep.…)``."""
+    """Return the step of each ``with mark_durable_write(DurableWriteKind.…)``."""
     text = path.read_text()
-    for node in ast.walk(ast.parse(text)) if "durable(" in text else ():
-        if isinstance(node, ast.Call) and isinstance(node.func, ast.Name) and node.func.id == "durable":
+    for node in ast.walk(ast.parse(text)) if "mark_durable_write(" in text else ():
+        if isinstance(node, ast.Call) and isinstance(node.func, ast.Name) and node.func.id == "mark_durable_write":
             (step,) = node.args
             assert isinstance(step, ast.Attribute)
             yield step.attr
@@ -59,7 +66,7 @@ def test_every_listed_reading_method_exists() -> None:
 def test_every_step_is_used_in_one_place() -> None:
     """So a step's name tells where a process stopped."""
     taken = Counter(chain.from_iterable(map(steps_in, SOURCE.rglob("*.py"))))
-    assert taken == Counter(step.name for step in DurableStep)
+    assert taken == Counter(step.name for step in DurableWriteKind)
 
 
 def test_every_sync_of_a_running_role_is_a_step() -> None:
@@ -92,11 +99,11 @@ def test_a_step_has_a_failpoint_on_each_side() -> None:
     seen: list[Failpoint] = []
     set_failpoint_hook(seen.append)
     try:
-        with durable(DurableStep.STAGE):
-            assert seen == [Failpoint(FailpointPosition.BEFORE, DurableStep.STAGE)]
-        with pytest.raises(OSError, match="full"), durable(DurableStep.FENCE):
+        with mark_durable_write(DurableWriteKind.STAGE):
+            assert seen == [Failpoint(FailpointPosition.BEFORE, DurableWriteKind.STAGE)]
+        with pytest.raises(OSError, match="full"), mark_durable_write(DurableWriteKind.FENCE):
             raise OSError("full")
     finally:
         set_failpoint_hook(None)
     assert [str(point) for point in seen] == ["before-stage", "after-stage", "before-fence"]
-    assert len(FAILPOINTS) == 2 * len(DurableStep)
+    assert len(FAILPOINTS) == 2 * len(DurableWriteKind)

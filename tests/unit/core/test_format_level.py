@@ -7,7 +7,7 @@ from keystead.core.format_level import (
     MIN_SUPPORTED_FORMAT_LEVEL,
     VERSION_BY_LEVEL,
     PermittedFormatLevel,
-    get_first_revision,
+    get_first_schema_revision,
     get_level_of_schema_revision,
 )
 from keystead.errors import NeedsHigherLevel, NotReady
@@ -25,7 +25,7 @@ def test_every_level_has_a_version_and_a_first_revision() -> None:
     """Commands name the version, and raising the level needs the revision."""
     assert list(VERSION_BY_LEVEL) == list(range(MIN_SUPPORTED_FORMAT_LEVEL, MAX_SUPPORTED_FORMAT_LEVEL + 1))
     assert [
-        get_level_of_schema_revision(get_first_revision(level))
+        get_level_of_schema_revision(get_first_schema_revision(level))
         for level in VERSION_BY_LEVEL
         if level > MIN_SUPPORTED_FORMAT_LEVEL
     ] == list(VERSION_BY_LEVEL)[1:]
@@ -35,10 +35,10 @@ def test_a_module_writes_new_forms_only_once_it_is_told() -> None:
     """And goes on, whatever it is told later."""
     permitted = PermittedFormatLevel()
     with pytest.raises(NotReady):
-        permitted.require(2)
+        permitted.require_at_least(2)
     permitted.raise_to(1)
     with pytest.raises(NeedsHigherLevel):
-        permitted.require(2)
+        permitted.require_at_least(2)
     permitted.raise_to(2)
     permitted.raise_to(1)
-    permitted.require(2)
+    permitted.require_at_least(2)

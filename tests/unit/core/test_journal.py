@@ -11,7 +11,7 @@ ENCODED_KEY = bytes.fromhex("9c a16b a161 a172 c400 c40148 c40144 90 80 90 c2 c2
 
 def test_changes_have_their_specified_encoding():
     encode = journal.CHANGE_CODEC.encode
-    assert encode(journal.KeyChangesEvent(KeyTransaction((KEY,)))) == b"\x92\x01\x92\x91" + ENCODED_KEY + b"\x90"
+    assert encode(journal.KeysChangedEvent(KeyTransaction((KEY,)))) == b"\x92\x01\x92\x91" + ENCODED_KEY + b"\x90"
     assert encode(journal.KeysRewrappedEvent((KEY,))) == b"\x92\x02\x91" + ENCODED_KEY
     assert encode(journal.KeyRemovedEvent("k", b"h")) == b"\x93\x03\xa1k\xc4\x01h"
 
@@ -24,8 +24,8 @@ def test_an_entry_has_its_specified_hash():
 
 
 def test_an_epoch_advances_even_if_the_clock_is_behind():
-    assert journal.build_epoch_entry(journal.Checkpoint(500, 1, b""), 100).epoch == 501
-    assert journal.build_epoch_entry(journal.Checkpoint(500, 1, b""), 900).epoch == 900
+    assert journal.build_journal_reset_entry(journal.Checkpoint(500, 1, b""), 100).epoch == 501
+    assert journal.build_journal_reset_entry(journal.Checkpoint(500, 1, b""), 900).epoch == 900
 
 
 def test_large_rewraps_are_split_without_losing_a_key():

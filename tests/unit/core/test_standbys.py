@@ -2,7 +2,7 @@
 
 import pytest
 
-from keystead.core.standbys import SERVER_TIMEOUT_SECONDS, ServerTracker, WalPosition
+from keystead.core.standbys import SERVER_TIMEOUT_SECONDS, ReplicationLagTracker, WalPosition
 
 MAX_STALENESS_SECONDS = 59.0
 
@@ -19,9 +19,9 @@ def standby(offset: int, timeline: int | None = 1) -> WalPosition:
 
 def after(*answers: tuple[float, str, WalPosition]) -> list[str]:
     """Return what may be read at the time of the last of these answers."""
-    servers = ServerTracker(MAX_STALENESS_SECONDS)
+    servers = ReplicationLagTracker(MAX_STALENESS_SECONDS)
     for time, name, position in answers:
-        servers.record_position(name, position, time, time)
+        servers.update_wal_position(name, position, time, time)
     return servers.list_readable_standbys(answers[-1][0])
 
 
@@ -43,9 +43,9 @@ def test_the_time_ends_although_the_standby_answers_and_advances() -> None:
 
 
 def test_the_time_begins_when_the_primary_was_asked_and_not_when_it_answered() -> None:
-    servers = ServerTracker(MAX_STALENESS_SECONDS)
-    servers.record_position("a", primary(100), 0, 30)
-    servers.record_position("b", standby(100), MAX_STALENESS_SECONDS, MAX_STALENESS_SECONDS)
+    servers = ReplicationLagTracker(MAX_STALENESS_SECONDS)
+    servers.update_wal_position("a", primary(100), 0, 30)
+    servers.update_wal_position("b", standby(100), MAX_STALENESS_SECONDS, MAX_STALENESS_SECONDS)
     assert servers.list_readable_standbys(MAX_STALENESS_SECONDS) == []
 
 
@@ -76,7 +76,7 @@ def test_the_standby_that_is_furthest_ahead_comes_first_and_a_silent_one_not_at_
 
 
 def test_of_two_primaries_the_one_that_has_taken_over_comes_first() -> None:
-    servers = ServerTracker(MAX_STALENESS_SECONDS)
-    servers.record_position("a", primary(900), 0, 0)
-    servers.record_position("b", primary(100, 2), 0, 0)
+    servers = ReplicationLagTracker(MAX_STALENESS_SECONDS)
+    servers.update_wal_position("a", primary(900), 0, 0)
+    servers.update_wal_position("b", primary(100, 2), 0, 0)
     assert servers.list_primaries(0) == ["b", "a"]

@@ -16,7 +16,7 @@ from keystead.host.data_directory import (
     find_main_data_directory,
     list_region_directories,
 )
-from keystead.host.service_names import KEY_STORES, STORAGE, locate_operator_key
+from keystead.host.service_names import KEY_STORE_SERVICE, STORAGE_SERVICE, locate_operator_key
 from tests.simulators.simulated_host import SeededRandomness
 
 DECIDED = Installation(account_id="123456789012", region="eu-central-1", domain="ab" * 32)
@@ -118,7 +118,7 @@ def test_everything_that_a_first_start_may_make_is_removed(tmp_path: Path) -> No
             region = DataDirectory(directory.path / place.directory)
             region.prepare()
             region.begin_initialization()
-            for role in (KEY_STORES, STORAGE):
+            for role in (KEY_STORE_SERVICE, STORAGE_SERVICE):
                 load_or_create_operator_key(region.path / locate_operator_key(role), role, SeededRandomness(0, "key"))
 
 
@@ -191,7 +191,7 @@ def test_further_regions_are_those_that_are_complete(tmp_path: Path) -> None:
     """A region with an interrupted first start is not listed."""
     directory = prepared(tmp_path)
     first, *others = list_region_directories(("eu-central-1", "us-east-1", "ap-south-1", "eu-west-1"))
-    assert (first.directory, first.is_first) == (Path(), True)
+    assert (first.directory, first.is_initial_region) == (Path(), True)
     for place in others:
         region = DataDirectory(directory.path / place.directory)
         region.prepare()

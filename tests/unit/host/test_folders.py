@@ -162,7 +162,7 @@ def test_no_key_is_used_through_a_link_that_a_role_made(tmp_path: Path, monkeypa
     placed = tmp_path / "data" / "coordinator" / "operator_key"
     placed.parent.mkdir(parents=True)
     placed.symlink_to(tmp_path / "ada")
-    assert load_submitter_key(tmp_path / "data", None).public == key.public  # a link of one's own is good
+    assert load_submitter_key(tmp_path / "data", None).public_key == key.public_key  # a link of one's own is good
     strange(placed, monkeypatch)
     with pytest.raises(ForbiddenError, match="link that another user made"):
         load_submitter_key(tmp_path / "data", None)

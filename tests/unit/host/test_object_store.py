@@ -15,9 +15,9 @@ from keystead.errors import NotFoundError
 from keystead.host import object_store
 from keystead.host.data_directory import OBJECT_STORE_DIRECTORY
 from keystead.host.object_store import is_s3_port_healthy
+from keystead.host.seaweedfs_executable import SeaweedFsBuild
 from keystead.host.synchronous_files import is_synchronous
 from keystead.host.system import HostClock
-from keystead.host.weed import SeaweedFsBuild
 from keystead.primitives.randomness import SystemRandomness
 
 BUILD = SeaweedFsBuild("weed")
@@ -37,7 +37,7 @@ def test_the_error_has_the_command(tmp_path: Path, monkeypatch: pytest.MonkeyPat
     monkeypatch.setattr(sys, "prefix", str(tmp_path / "keystead"))
     monkeypatch.setattr(sysconfig, "get_path", lambda _: str(tmp_path))
     with pytest.raises(NotFoundError) as refused:
-        object_store.find_weed_program()
+        object_store.find_seaweedfs_executable()
     assert re.search(command.format(folder=re.escape(str(tmp_path))), refused.value.next_step)
 
 

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from keystead.host.optional_packages import format_install_command
-from keystead.host.traces import check_packages
+from keystead.host.traces import check_tracing_packages_installed
 
 WANTED = {"OTEL_EXPORTER_OTLP_ENDPOINT": "http://127.0.0.1:4318"}
 
@@ -43,8 +43,8 @@ def test_a_hint_uses_the_installer_of_the_environment(tmp_path, monkeypatch, fil
 
 
 def test_traces_that_cannot_be_sent_are_told_at_the_start(monkeypatch: pytest.MonkeyPatch) -> None:
-    assert check_packages(WANTED) == ""
+    assert check_tracing_packages_installed(WANTED) == ""
     for name in ("opentelemetry.sdk", "opentelemetry"):
         monkeypatch.setitem(sys.modules, name, None)
-        assert "OpenTelemetry is not installed: run" in check_packages(WANTED)
-        assert check_packages({}) == ""
+        assert "OpenTelemetry is not installed: run" in check_tracing_packages_installed(WANTED)
+        assert check_tracing_packages_installed({}) == ""

@@ -12,7 +12,7 @@ from keystead.host.config.other_hosts import (
     PeerHostAddresses,
     add_other_hosts,
     exclude_hosts,
-    load_with_other_hosts,
+    load_config_with_peer_addresses,
     read_discovered_hosts,
 )
 from keystead.host.config.production import ProductionSettings, build_configurations
@@ -35,7 +35,7 @@ def roles(tmp_path: Path) -> dict[str, msgspec.Struct]:
     for name, one in found.items():
         text = dump(one).replace("/etc/keystead", str(tmp_path))
         (tmp_path / f"{name}.toml").write_text(text)
-    return {name: load_with_other_hosts(tmp_path / f"{name}.toml", type(one)) for name, one in found.items()}
+    return {name: load_config_with_peer_addresses(tmp_path / f"{name}.toml", type(one)) for name, one in found.items()}
 
 
 def test_each_role_uses_what_it_needs_of_the_other_hosts(roles: dict[str, msgspec.Struct]) -> None:
@@ -82,7 +82,7 @@ def test_a_host_without_others_needs_no_file(tmp_path: Path) -> None:
         ProductionSettings(domain="00", region="eu-central-1", modules={}, name="host-a")
     )["coordinator"]
     (tmp_path / "role.toml").write_text(dump(coordinator).replace("/etc/keystead", str(tmp_path)))
-    assert load_with_other_hosts(tmp_path / "role.toml", type(coordinator)).others == {}  # type: ignore[attr-defined]
+    assert load_config_with_peer_addresses(tmp_path / "role.toml", type(coordinator)).others == {}  # type: ignore[attr-defined]
 
 
 def test_nobody_keeps_roles_waiting_with_the_list_of_hosts(tmp_path: Path) -> None:

@@ -4,7 +4,7 @@ from math import inf
 
 import pytest
 
-from keystead.core.operations.quotas import KEY_STORE_QUOTA
+from keystead.core.operations.quotas import KEY_STORE_REQUESTS_QUOTA
 from keystead.core.operations.table import REQUEST_QUOTAS
 from keystead.errors import OperatorError
 from keystead.host.config.request_quotas import compute_rates, compute_shared_rate, parse_options
@@ -34,11 +34,11 @@ def test_several_front_ends_share_the_rates() -> None:
 
 def test_a_shared_quota_has_the_same_rate_by_itself() -> None:
     """For a process that counts only one."""
-    for options in ([], ["CreateKey=20"], ["all=7"], ["all=7", f"{KEY_STORE_QUOTA}=3"]):
+    for options in ([], ["CreateKey=20"], ["all=7"], ["all=7", f"{KEY_STORE_REQUESTS_QUOTA}=3"]):
         chosen = parse_options(options)
-        assert compute_shared_rate(chosen, KEY_STORE_QUOTA) == compute_rates(chosen)[KEY_STORE_QUOTA]
+        assert compute_shared_rate(chosen, KEY_STORE_REQUESTS_QUOTA) == compute_rates(chosen)[KEY_STORE_REQUESTS_QUOTA]
     with pytest.raises(OperatorError, match="there is no request quota Encrypt"):
-        compute_shared_rate({"Encrypt": 5.0}, KEY_STORE_QUOTA)
+        compute_shared_rate({"Encrypt": 5.0}, KEY_STORE_REQUESTS_QUOTA)
 
 
 PROBLEMS = {

@@ -16,7 +16,7 @@ import pytest
 
 from keystead.core.ports import FileUnchanged
 from keystead.errors import NotWrittenDown, OperatorError
-from keystead.host.system import HostClock, HostDisk, HostLog, read_cpu_demand_seconds
+from keystead.host.system import HostClock, HostDisk, HostLog, read_cpu_run_and_wait_seconds
 
 
 def test_a_file_is_replaced_and_removed(tmp_path: Path) -> None:
@@ -161,10 +161,10 @@ def test_the_clock_counts_milliseconds() -> None:
 
 def test_work_shows_in_what_a_process_demands() -> None:
     """The test's time limit ends it otherwise."""
-    before = read_cpu_demand_seconds()
-    while read_cpu_demand_seconds() == before:
+    before = read_cpu_run_and_wait_seconds()
+    while read_cpu_run_and_wait_seconds() == before:
         pass
-    assert read_cpu_demand_seconds() > before
+    assert read_cpu_run_and_wait_seconds() > before
 
 
 def test_a_log_grows_from_file_to_file(tmp_path: Path) -> None:
@@ -239,7 +239,7 @@ def test_what_is_appended_is_synced(tmp_path: Path, monkeypatch: pytest.MonkeyPa
     log.start_file(1, b"one")
     log.append(b", two")
     log.close_without_truncating()
-    log.resume_at(1, len(b"one, two"))
+    log.resume_at_offset(1, len(b"one, two"))
     log.append(b", three")
     assert flags == [os.O_DSYNC, os.O_DSYNC]
 

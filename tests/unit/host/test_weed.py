@@ -6,7 +6,7 @@ import pytest
 
 from keystead.errors import ForbiddenError, NotFoundError, UsageError
 from keystead.host.object_store import choose_seaweedfs_build
-from keystead.host.weed import TESTED_VERSION, inspect_build
+from keystead.host.seaweedfs_executable import TESTED_VERSION, inspect_build
 
 
 def write_program(folder: Path, version_line: str) -> Path:

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from keystead.host.weed_volumes import trim_interrupted_writes
+from keystead.host.seaweedfs_volumes import trim_interrupted_writes
 
 SUPERBLOCK = b"\x03" + bytes(7)
 

@@ -6,7 +6,7 @@ import json
 import pytest
 
 from keystead.core.keys.record import AliasChange, KeyTransaction
-from keystead.core.protocols.module_session.work import UNCONFIRMED_MATERIAL_CODE
+from keystead.core.protocols.module_session.work import UNCONFIRMED_MATERIAL_ERROR_CODE
 from keystead.identifiers import AliasName
 from keystead.key_requests.records_cache import DURABLE_READ_TIMEOUT_SECONDS
 from tests.simulators.loop import simulate
@@ -39,7 +39,7 @@ def test_requests_for_unconfirmed_material_share_one_read_and_time_out():
         modules.answer = lambda item: (
             fakes.make_success(item, b"{}")
             if item.keys[0].head in modules.shown
-            else fakes.make_failure(item, UNCONFIRMED_MATERIAL_CODE)
+            else fakes.make_failure(item, UNCONFIRMED_MATERIAL_ERROR_CODE)
         )
         responses = await asyncio.gather(*(front_end.call("Encrypt", ENCRYPT_BODY) for _ in range(20)))
         assert {response.status for response in responses} == {500}

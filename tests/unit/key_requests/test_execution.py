@@ -15,8 +15,8 @@ from keystead.core.keys.record import AliasChange, KeyTransaction
 from keystead.core.operations.table import REQUEST_QUOTAS
 from keystead.core.protocols.module_session.work import (
     BATCH_UNFINISHED_CODE,
-    MAX_KEY_STORE_REQUESTS,
-    NOT_READY_CODE,
+    MAX_KEY_STORE_CALLS_PER_REQUEST,
+    NOT_READY_ERROR_CODE,
     WorkItem,
     WorkItemResult,
 )
@@ -72,7 +72,7 @@ def submitted(modules, key_stores):
 
     async def whole():
         requests = KeyStoreRelay(modules, key_stores)
-        return await requests.relay_until_done(ITEM, b"voucher", await requests.submit(ITEM, b"voucher"))
+        return await requests.relay_requests_to_key_store(ITEM, b"voucher", await requests.submit(ITEM, b"voucher"))
 
     return asyncio.run(whole())
 
@@ -96,10 +96,10 @@ def test_the_same_item_comes_again_with_every_answer() -> None:
 
 def test_a_module_that_never_has_enough_is_given_up() -> None:
     """A lying one shall not keep a front end busy."""
-    modules, key_stores = needing(*[b"more"] * (MAX_KEY_STORE_REQUESTS + 1)), FakeKeyStores()
+    modules, key_stores = needing(*[b"more"] * (MAX_KEY_STORE_CALLS_PER_REQUEST + 1)), FakeKeyStores()
     with pytest.raises(PeerUnavailable):
         submitted(modules, key_stores)
-    assert len(key_stores.orders) == MAX_KEY_STORE_REQUESTS
+    assert len(key_stores.orders) == MAX_KEY_STORE_CALLS_PER_REQUEST
 
 
 def test_the_parts_of_a_batch_are_answered_as_one() -> None:
@@ -128,12 +128,14 @@ def test_the_parts_of_a_batch_are_answered_as_one() -> None:
 
 def test_a_part_waits_for_a_module_without_the_parts_before_it() -> None:
     """Otherwise the client would get their results twice, in place of those of other items."""
-    codes = iter((BATCH_UNFINISHED_CODE, NOT_READY_CODE, ""))
+    codes = iter((BATCH_UNFINISHED_CODE, NOT_READY_ERROR_CODE, ""))
 
     def answer(item: WorkItem) -> WorkItemResult:
         code, begin = next(codes), int.from_bytes(b"".join(item.key_store_responses), "big")
         body = json.dumps({"Items": [{"ErrorCode": str(begin)}]}).encode()
-        return make_failure(item, code) if code == NOT_READY_CODE else replace(make_success(item, body), code=code)
+        return (
+            make_failure(item, code) if code == NOT_READY_ERROR_CODE else replace(make_success(item, body), code=code)
+        )
 
     async def story() -> None:
         at = FrontEnd()

@@ -7,13 +7,13 @@ from pathlib import Path
 
 import pytest
 
-from keystead.core.domain_key_rotation.repository import RemainingKeysReader, RewrapWriter, RotationRepository
-from keystead.core.keys.repository import DomainKeyWriteFence, KeyReader, KeyWriter
+from keystead.core.domain_key_rotation.repository import KeysToRewrapReader, RewrapWriter, RotationRepository
+from keystead.core.keys.repository import DomainKeyWriteControl, KeyReader, KeyWriter
 from keystead.persistence.database import Database
 from keystead.persistence.engine import open_database, upgrade
 from keystead.persistence.key_reader import SqlKeyReader
-from keystead.persistence.key_writer import SqlDomainKeyFence, SqlKeyWriter
-from keystead.persistence.rewrapping import SqlRemainingKeysReader, SqlRewrapWriter
+from keystead.persistence.key_writer import SqlDomainKeyWriteControl, SqlKeyWriter
+from keystead.persistence.rewrapping import SqlKeysToRewrapReader, SqlRewrapWriter
 from keystead.persistence.rotations import SqlRotationRepository
 from tests.postgresql import PostgresqlServer, running_server
 from tests.simulators.memory_keys import MemoryKeyRepository
@@ -32,8 +32,8 @@ class Ports:
 
     reader: KeyReader
     writer: KeyWriter
-    fence: DomainKeyWriteFence
-    resting: RemainingKeysReader
+    fence: DomainKeyWriteControl
+    resting: KeysToRewrapReader
     rewrap: RewrapWriter
     rotations: RotationRepository
     close: Callable[[], Awaitable[None]] = close_nothing
@@ -74,8 +74,8 @@ def make_ports(database: Database) -> Ports:
     return Ports(
         SqlKeyReader(database),
         SqlKeyWriter(database, KEY_QUOTA),
-        SqlDomainKeyFence(database),
-        SqlRemainingKeysReader(database),
+        SqlDomainKeyWriteControl(database),
+        SqlKeysToRewrapReader(database),
         SqlRewrapWriter(database),
         SqlRotationRepository(database),
         database.close,

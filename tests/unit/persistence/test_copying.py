@@ -12,7 +12,7 @@ from keystead.identifiers import KeyId
 from keystead.persistence import copying
 from keystead.persistence.engine import open_database_context
 from keystead.persistence.key_reader import SqlKeyReader
-from keystead.persistence.key_writer import SqlDomainKeyFence, SqlKeyWriter
+from keystead.persistence.key_writer import SqlDomainKeyWriteControl, SqlKeyWriter
 from tests.postgresql import PostgresqlServer
 from tests.unit.persistence.test_keys import OLD, new_key
 
@@ -35,7 +35,7 @@ def test_a_copy_is_written_from_its_beginning_to_its_end(
 
     async def copied() -> list[tuple[KeyId, bytes]]:
         async with open_database_context(url) as database:
-            await SqlDomainKeyFence(database).allow_writes(OLD, 1)
+            await SqlDomainKeyWriteControl(database).allow_writes(OLD, 1)
             await SqlKeyWriter(database).apply(KeyTransaction(tuple([new_key(key) for key in reversed(ids)])))
         await copying.copy_to_sqlite(url, target)
         async with open_database_context(str(target)) as database:

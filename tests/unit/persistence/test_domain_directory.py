@@ -5,7 +5,7 @@ import pytest
 from keystead.core.domain.change_request import AddDomainKey, AddMember
 from keystead.errors import NoDomain, NotPinned, PromiseMissing, WrongDomain
 from keystead.identifiers import DomainId
-from keystead.persistence.domain_directory import DomainDirectory, DomainDocuments
+from keystead.persistence.domain_directory import DomainDirectory, DomainTokenFiles
 from tests.simulators.modules import ModuleDomain, ModuleHost, publish
 from tests.simulators.simulated_host import MemoryDisk, PowerCut, SeededRandomness
 
@@ -36,7 +36,7 @@ def test_the_state_follows_the_published_tokens() -> None:
 def test_a_token_that_is_there_is_not_written_again() -> None:
     """A coordinator publishes every version at its start; one that was changed is put right."""
     disk = MemoryDisk(SeededRandomness(1, "public"))
-    documents = DomainDocuments(disk)
+    documents = DomainTokenFiles(disk)
     documents.publish_installed_token(1, b"token", {})
     disk.cut_power_at(1)
     documents.publish_installed_token(1, b"token", {})

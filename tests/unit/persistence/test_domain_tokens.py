@@ -8,8 +8,8 @@ import pytest
 
 from keystead.core.domain.installation import (
     DomainVersionReference,
-    InstallationStage,
     SubmissionDecision,
+    TokenInstallationStage,
     TokenRepository,
     TokenSubmission,
 )
@@ -18,7 +18,7 @@ from keystead.identifiers import DomainId, DomainKeyId, ModuleId, OperatorId
 from keystead.persistence.database import Database
 from keystead.persistence.domain_tokens import SqlTokenRepository, is_database_unused
 from keystead.persistence.engine import open_database, open_database_context
-from keystead.persistence.key_writer import SqlDomainKeyFence
+from keystead.persistence.key_writer import SqlDomainKeyWriteControl
 from tests.postgresql import PostgresqlServer
 from tests.simulators.memory_domain_tokens import MemoryTokenRepository
 from tests.unit.persistence.conftest import ENGINES
@@ -77,23 +77,23 @@ def test_accepted_tokens_are_returned_in_order_with_their_progress(tokens: Token
     """This includes submitter, time, stage, promises and installations."""
 
     async def scenario() -> None:
-        await tokens.save_submission(submission(SECOND, 2, FIRST))
-        await tokens.save_submission(submission(FIRST, 1, GENESIS))
-        await tokens.save_install_promise(FIRST, ONE, b"promise")
-        await tokens.save_install_promise(FIRST, ONE, b"promise")
-        await tokens.save_installation(FIRST, OTHER, 5)
-        await tokens.save_installation(FIRST, OTHER, 6)
-        await tokens.set_stage(FIRST, InstallationStage.SPREADING)
-        first, second = await tokens.list_accepted()
+        await tokens.save_submitted_domain_token(submission(SECOND, 2, FIRST))
+        await tokens.save_submitted_domain_token(submission(FIRST, 1, GENESIS))
+        await tokens.save_promise_to_install_token(FIRST, ONE, b"promise")
+        await tokens.save_promise_to_install_token(FIRST, ONE, b"promise")
+        await tokens.mark_token_installed_on_member(FIRST, OTHER, 5)
+        await tokens.mark_token_installed_on_member(FIRST, OTHER, 6)
+        await tokens.set_token_installation_stage(FIRST, TokenInstallationStage.SPREADING)
+        first, second = await tokens.list_accepted_domain_tokens()
         assert (first.token, first.submitter, first.decided) == (b"token " + FIRST, b"o" * 16, 1_001)
         assert (first.stage, dict(first.promises), dict(first.installed)) == (
-            InstallationStage.SPREADING,
+            TokenInstallationStage.SPREADING,
             {ONE: b"promise"},
             {OTHER: 5},
         )
         assert (second.token, second.stage, dict(second.promises)) == (
             b"token " + SECOND,
-            InstallationStage.ACCEPTED,
+            TokenInstallationStage.ACCEPTED,
             {},
         )
 
@@ -104,10 +104,10 @@ def test_a_predecessor_has_only_one_accepted_successor(tokens: TokenRepository) 
     """The repository itself refuses a second one."""
 
     async def scenario() -> None:
-        await tokens.save_submission(submission(FIRST, 1, GENESIS))
+        await tokens.save_submitted_domain_token(submission(FIRST, 1, GENESIS))
         with pytest.raises(ConflictError):
-            await tokens.save_submission(submission(RIVAL, 1, GENESIS))
-        assert [kept.token for kept in await tokens.list_accepted()] == [b"token " + FIRST]
+            await tokens.save_submitted_domain_token(submission(RIVAL, 1, GENESIS))
+        assert [kept.token for kept in await tokens.list_accepted_domain_tokens()] == [b"token " + FIRST]
 
     run(tokens, scenario())
 
@@ -116,10 +116,10 @@ def test_a_rejected_token_can_be_accepted_later(tokens: TokenRepository) -> None
     """Rejected tokens are never returned as accepted."""
 
     async def scenario() -> None:
-        await tokens.save_submission(submission(FIRST, 1, GENESIS, SubmissionDecision.IN_FLIGHT))
-        assert await tokens.list_accepted() == []
-        await tokens.save_submission(submission(FIRST, 1, GENESIS))
-        assert len(await tokens.list_accepted()) == 1
+        await tokens.save_submitted_domain_token(submission(FIRST, 1, GENESIS, SubmissionDecision.IN_FLIGHT))
+        assert await tokens.list_accepted_domain_tokens() == []
+        await tokens.save_submitted_domain_token(submission(FIRST, 1, GENESIS))
+        assert len(await tokens.list_accepted_domain_tokens()) == 1
 
     run(tokens, scenario())
 
@@ -128,12 +128,12 @@ def test_an_accepted_token_stays_accepted(tokens: TokenRepository) -> None:
     """Recording it again changes neither its stage nor its submitter."""
 
     async def scenario() -> None:
-        await tokens.save_submission(submission(FIRST, 1, GENESIS))
-        await tokens.set_stage(FIRST, InstallationStage.INSTALLED)
-        await tokens.save_submission(submission(FIRST, 1, GENESIS))
-        await tokens.save_submission(submission(FIRST, 1, GENESIS, SubmissionDecision.NOT_GREATER))
-        (kept,) = await tokens.list_accepted()
-        assert kept.stage is InstallationStage.INSTALLED
+        await tokens.save_submitted_domain_token(submission(FIRST, 1, GENESIS))
+        await tokens.set_token_installation_stage(FIRST, TokenInstallationStage.INSTALLED)
+        await tokens.save_submitted_domain_token(submission(FIRST, 1, GENESIS))
+        await tokens.save_submitted_domain_token(submission(FIRST, 1, GENESIS, SubmissionDecision.NOT_GREATER))
+        (kept,) = await tokens.list_accepted_domain_tokens()
+        assert kept.stage is TokenInstallationStage.INSTALLED
 
     run(tokens, scenario())
 
@@ -143,10 +143,10 @@ def test_another_process_reads_the_tokens(repository: str) -> None:
 
     async def scenario() -> None:
         async with open_database_context(repository) as database:
-            await SqlTokenRepository(database).save_submission(submission(FIRST, 1, GENESIS))
-            await SqlTokenRepository(database).save_install_promise(FIRST, ONE, b"promise")
+            await SqlTokenRepository(database).save_submitted_domain_token(submission(FIRST, 1, GENESIS))
+            await SqlTokenRepository(database).save_promise_to_install_token(FIRST, ONE, b"promise")
         async with open_database_context(repository) as database:
-            (stored,) = await SqlTokenRepository(database).list_accepted()
+            (stored,) = await SqlTokenRepository(database).list_accepted_domain_tokens()
         assert dict(stored.promises) == {ONE: b"promise"}
 
     asyncio.run(scenario())
@@ -156,23 +156,23 @@ def test_an_abandoned_token_can_be_replaced(tokens: TokenRepository) -> None:
     """Its releases are those for the last request, and its predecessor can get another successor."""
 
     async def scenario() -> None:
-        await tokens.save_submission(submission(FIRST, 1, GENESIS))
-        await tokens.save_abandonment_request(FIRST, b"one request")
-        await tokens.save_abandon_confirmation(FIRST, ONE, b"release")
-        await tokens.save_abandonment_request(FIRST, b"one request")
-        (kept,) = await tokens.list_accepted()
-        assert (kept.stage, dict(kept.releases)) == (InstallationStage.ABANDONING, {ONE: b"release"})
-        await tokens.save_abandonment_request(FIRST, b"another")
-        (kept,) = await tokens.list_accepted()
+        await tokens.save_submitted_domain_token(submission(FIRST, 1, GENESIS))
+        await tokens.save_request_to_abandon_token(FIRST, b"one request")
+        await tokens.save_consent_to_abandon_token(FIRST, ONE, b"release")
+        await tokens.save_request_to_abandon_token(FIRST, b"one request")
+        (kept,) = await tokens.list_accepted_domain_tokens()
+        assert (kept.stage, dict(kept.releases)) == (TokenInstallationStage.ABANDONING, {ONE: b"release"})
+        await tokens.save_request_to_abandon_token(FIRST, b"another")
+        (kept,) = await tokens.list_accepted_domain_tokens()
         assert (kept.abandonment, dict(kept.releases)) == (b"another", {})
-        await tokens.save_abandon_confirmation(FIRST, OTHER, b"release for another")
-        await tokens.save_abandon_confirmation(FIRST, OTHER, b"again")
+        await tokens.save_consent_to_abandon_token(FIRST, OTHER, b"release for another")
+        await tokens.save_consent_to_abandon_token(FIRST, OTHER, b"again")
         await tokens.mark_abandoned(FIRST)
-        await tokens.save_submission(submission(RIVAL, 1, GENESIS))
-        (buried,) = await tokens.list_abandoned()
+        await tokens.save_submitted_domain_token(submission(RIVAL, 1, GENESIS))
+        (buried,) = await tokens.list_abandoned_domain_tokens()
         assert (buried.token, buried.abandonment) == (b"token " + FIRST, b"another")
         assert dict(buried.releases) == {OTHER: b"release for another"}
-        assert [one.token for one in await tokens.list_accepted()] == [b"token " + RIVAL]
+        assert [one.token for one in await tokens.list_accepted_domain_tokens()] == [b"token " + RIVAL]
 
     run(tokens, scenario())
 
@@ -181,12 +181,12 @@ def test_an_installed_token_stays_installed(tokens: TokenRepository) -> None:
     """A coordinator that lags behind another one cannot reset the stage."""
 
     async def scenario() -> None:
-        await tokens.save_submission(submission(FIRST, 1, GENESIS))
-        await tokens.set_stage(FIRST, InstallationStage.INSTALLED)
-        await tokens.set_stage(FIRST, InstallationStage.SPREADING)
-        await tokens.save_abandonment_request(FIRST, b"request")
-        (kept,) = await tokens.list_accepted()
-        assert kept.stage is InstallationStage.INSTALLED
+        await tokens.save_submitted_domain_token(submission(FIRST, 1, GENESIS))
+        await tokens.set_token_installation_stage(FIRST, TokenInstallationStage.INSTALLED)
+        await tokens.set_token_installation_stage(FIRST, TokenInstallationStage.SPREADING)
+        await tokens.save_request_to_abandon_token(FIRST, b"request")
+        (kept,) = await tokens.list_accepted_domain_tokens()
+        assert kept.stage is TokenInstallationStage.INSTALLED
 
     run(tokens, scenario())
 
@@ -198,13 +198,13 @@ def test_only_the_rest_of_the_same_first_start_is_removed(repository: str) -> No
         async with open_database_context(repository) as database:
             assert await is_database_unused(database, None)
             tokens = SqlTokenRepository(database)
-            await SqlDomainKeyFence(database).allow_writes(DomainKeyId(b"k" * 16), 1)
-            await tokens.save_submission(submission(FIRST, 1, GENESIS))
-            await tokens.save_install_promise(FIRST, ONE, b"promise")
+            await SqlDomainKeyWriteControl(database).allow_writes(DomainKeyId(b"k" * 16), 1)
+            await tokens.save_submitted_domain_token(submission(FIRST, 1, GENESIS))
+            await tokens.save_promise_to_install_token(FIRST, ONE, b"promise")
             for founded in (None, DomainId(RIVAL)):
                 assert not await is_database_unused(database, founded)
-            assert [token.promises for token in await tokens.list_accepted()] == [{ONE: b"promise"}]
+            assert [token.promises for token in await tokens.list_accepted_domain_tokens()] == [{ONE: b"promise"}]
             assert await is_database_unused(database, DomainId(GENESIS))
-            assert await tokens.list_accepted() == []
+            assert await tokens.list_accepted_domain_tokens() == []
 
     asyncio.run(script())

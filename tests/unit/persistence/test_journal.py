@@ -165,8 +165,8 @@ def test_no_domain_key_is_dropped_after_a_loss_but_hosts_can_be_removed(run):
         drop = change_request.DropDomainKey(OLD, (), ())
         for change in (drop, change_request.AddDomainKey()):  # the drop itself must notice the loss
             with pytest.raises(InstallationDenied, match="changes are missing from the database"):
-                await cluster.a.keeper.check_domain_change(change)
-        await cluster.a.keeper.check_domain_change(change_request.RemoveHost((), (bytes(16),)))
+                await cluster.a.keeper.reject_domain_change_after_data_loss(change)
+        await cluster.a.keeper.reject_domain_change_after_data_loss(change_request.RemoveHost((), (bytes(16),)))
 
     run(script)
 

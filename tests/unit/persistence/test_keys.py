@@ -358,15 +358,15 @@ def test_what_is_unsettled_is_found_until_it_is_not(ports: Any) -> None:
     async def script(ports: Any) -> None:
         await ports.writer.apply(KeyTransaction((new_key(replication_pending=True), new_key(OTHER))))
         first, second = sorted((KEY, OTHER))
-        assert await ports.reader.list_metadata_pending_replication(KeyId(""), 2) == [(KEY, new_key().head)]
+        assert await ports.reader.list_keys_awaiting_replication(KeyId(""), 2) == [(KEY, new_key().head)]
         await ports.writer.apply(
             KeyTransaction((next_head(b"head 2", new_key(OTHER).head, key_id=OTHER, replication_pending=True),))
         )
-        found = await ports.reader.list_metadata_pending_replication(KeyId(""), 2)
+        found = await ports.reader.list_keys_awaiting_replication(KeyId(""), 2)
         assert [key for key, _ in found] == [first, second]
-        assert await ports.reader.list_metadata_pending_replication(first, 2) == found[1:]
+        assert await ports.reader.list_keys_awaiting_replication(first, 2) == found[1:]
         await ports.writer.apply(KeyTransaction((next_head(b"head 2", new_key().head),)))
-        assert await ports.reader.list_metadata_pending_replication(KeyId(""), 2) == [(OTHER, b"head 2")]
+        assert await ports.reader.list_keys_awaiting_replication(KeyId(""), 2) == [(OTHER, b"head 2")]
 
     run(ports, script)
 

@@ -14,7 +14,7 @@ from keystead.identifiers import AccountId, DomainKeyId, KeyId, Region
 from keystead.persistence import key_reader, key_writer, rewrapping
 from keystead.persistence.database import Transaction
 from keystead.persistence.engine import is_postgresql_url, open_database_context, upgrade
-from keystead.persistence.key_writer import SqlDomainKeyFence, SqlKeyWriter
+from keystead.persistence.key_writer import SqlDomainKeyWriteControl, SqlKeyWriter
 from keystead.persistence.postgresql import connect, translate_statement
 from keystead.persistence.sqlite import connect_to_write
 from tests.postgresql import PostgresqlServer
@@ -69,7 +69,10 @@ STATEMENTS: dict[str, tuple[str, Callable[[str], Values]]] = {
         rewrapping.build_metadata_update_sql(2),
         lambda place: (b"head", bytes(32), NEW, place, ACCOUNTS[0], REGION, bytes(32)) * 2,
     ),
-    "find rewrapped metadata": (rewrapping.build_replaced_keys_query(2), lambda place: (place, bytes(32)) * 2),
+    "find rewrapped metadata": (
+        rewrapping.build_query_for_keys_by_metadata_hash(2),
+        lambda place: (place, bytes(32)) * 2,
+    ),
     "store rewrapped tokens": (
         rewrapping.build_key_token_update_sql(2),
         lambda place: (NEW, b"token", place, 1, b"token") * 2,
@@ -109,7 +112,7 @@ def repository(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPath
 async def _add_originals(repository: str) -> None:
     async with open_database_context(repository) as database:
         for domain_key in (OLD, NEW):
-            await SqlDomainKeyFence(database).allow_writes(domain_key, 1)
+            await SqlDomainKeyWriteControl(database).allow_writes(domain_key, 1)
         token = KeyTokenChange(1, OLD, b"token")
         originals = [
             KeyChange(KeyId(f"{place}"), account, REGION, b"", b"head", OLD, (token,), {POLICY_ATTACHMENT: b"{}"})

@@ -124,10 +124,10 @@ def test_earlier_versions_use_the_database_until_the_upgrade_is_finished(
 
     async def level(raise_to: int | None = None) -> int:
         async with open_database_context(str(path)) as database:
-            levels = schema.SqlFormatLevelRepository(database)
+            levels = schema.SqlDataFormatLevelRepository(database)
             if raise_to is not None:
-                await levels.raise_level(raise_to)
-            return await levels.read_level()
+                await levels.increase_data_format_level(raise_to)
+            return await levels.read_data_format_level()
 
     def made() -> list[object]:
         with open_read_only(path) as connection:

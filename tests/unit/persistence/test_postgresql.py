@@ -25,11 +25,11 @@ from keystead.persistence.engine import (
     format_display_name,
     open_database,
     open_database_context,
-    require_known_revision,
+    require_supported_database_schema,
     upgrade,
 )
 from keystead.persistence.key_reader import SqlKeyReader
-from keystead.persistence.key_writer import SqlDomainKeyFence, SqlKeyWriter, require_writable_domain_key
+from keystead.persistence.key_writer import SqlDomainKeyWriteControl, SqlKeyWriter, require_domain_key_allows_writes
 from tests.acceptance.service_processes import find_free_port
 from tests.postgresql import PostgresqlServer, running_server
 
@@ -75,16 +75,16 @@ def test_the_fence_closes_after_the_writes_that_passed_it(url: str) -> None:
     has_passed, may_end = asyncio.Event(), asyncio.Event()
 
     async def slow(transaction: Transaction) -> None:
-        await require_writable_domain_key(OLD, transaction)
+        await require_domain_key_allows_writes(OLD, transaction)
         has_passed.set()
         await may_end.wait()
 
     async def script() -> None:
         async with two(url) as (one, other):
-            await SqlDomainKeyFence(one).allow_writes(OLD, 1)
+            await SqlDomainKeyWriteControl(one).allow_writes(OLD, 1)
             writing = asyncio.create_task(one.write(slow))
             await has_passed.wait()
-            fencing = asyncio.create_task(SqlDomainKeyFence(other).block_writes(OLD))
+            fencing = asyncio.create_task(SqlDomainKeyWriteControl(other).block_writes(OLD))
             await until_waiting(one)
             assert not fencing.done()
             may_end.set()
@@ -128,7 +128,7 @@ def test_new_keys_of_an_account_share_commits(url: str) -> None:
 
     async def script() -> None:
         async with two(url) as (one, other):
-            await SqlDomainKeyFence(one).allow_writes(OLD, 1)
+            await SqlDomainKeyWriteControl(one).allow_writes(OLD, 1)
             writers = SqlKeyWriter(one, 50), SqlKeyWriter(other, 50)
             written = [writer.apply(key(number)) for number, writer in enumerate(writers * 16)]
             assert await asyncio.gather(*written) == [None] * 32
@@ -240,7 +240,7 @@ def test_a_restart_of_the_server_is_not_noticed() -> None:
 
         async def script(patience: pytest.MonkeyPatch) -> None:
             async with two(url) as (one, _):
-                await SqlDomainKeyFence(one).allow_writes(OLD, 1)
+                await SqlDomainKeyWriteControl(one).allow_writes(OLD, 1)
                 await SqlKeyWriter(one).apply(key(1))
                 await asyncio.to_thread(server.stop)
                 patience.setattr(postgresql, "RETRY_TIMEOUT_SECONDS", 60)  # the test's host may be busy
@@ -368,7 +368,7 @@ def test_a_standby_takes_over_with_all_acknowledged_changes() -> None:
     async def script(server: PostgresqlServer, standby: PostgresqlServer) -> None:
         both = f"postgresql://keystead@/postgres?host={server.directory},{standby.directory}"
         async with two(both) as (one, _):
-            await SqlDomainKeyFence(one).allow_writes(OLD, 1)
+            await SqlDomainKeyWriteControl(one).allow_writes(OLD, 1)
             assert await one.list_lagging_replicas() == []
             await SqlKeyWriter(one).apply(key(1))
             await asyncio.to_thread(server.stop)
@@ -425,7 +425,7 @@ def test_only_one_request_waits_for_connections_to_a_lost_host(url: str, monkeyp
 def test_a_write_counts_once_if_its_server_vanishes_after_the_commit(url: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """The connection has expired by then, so the pool closes it, which times out."""
     monkeypatch.setattr(postgresql, "STATEMENT_TIMEOUT_SECONDS", 1.0)
-    commit, frozen = postgresql._NumberedTransactionRunner._commit, []  # noqa: SLF001
+    commit, frozen = postgresql._ExactlyOnceTransactionRunner._commit, []  # noqa: SLF001
 
     async def script() -> None:
         async with open_database_context(url) as one:
@@ -438,7 +438,7 @@ def test_a_write_counts_once_if_its_server_vanishes_after_the_commit(url: str, m
                     await one.reconnect(url)
 
             await one.write(lambda transaction: transaction.execute(ADD, (OLD,)))
-            monkeypatch.setattr(postgresql._NumberedTransactionRunner, "_commit", commit_and_freeze)  # noqa: SLF001
+            monkeypatch.setattr(postgresql._ExactlyOnceTransactionRunner, "_commit", commit_and_freeze)  # noqa: SLF001
             try:
                 await one.write(lambda transaction: transaction.execute(TOUCH, (OLD,)))
             finally:
@@ -475,7 +475,7 @@ def test_a_process_that_is_silent_within_a_transaction_holds_up_nobody_for_long(
 def test_a_connection_attempt_that_loses_the_race_prints_no_traceback(loop_iterations, monkeypatch):
     """If asyncpg is cancelled just as its TCP connection opens, asyncio reports an unretrieved exception."""
     open_session, reports = postgresql._open_session, []  # noqa: SLF001
-    monkeypatch.setattr(postgresql, "NEXT_SERVER_CONNECT_DELAY_SECONDS", 0)
+    monkeypatch.setattr(postgresql, "SECONDS_BEFORE_TRYING_NEXT_SERVER", 0)
 
     async def race(silent_server):
         second_attempt = asyncio.get_running_loop().create_future()
@@ -552,9 +552,9 @@ def test_a_database_user_who_only_reads_suffices_for_the_storage_service(server:
     url = server.url(name).replace("//keystead@", "//keystead_storage@")
 
     async def script() -> None:
-        await require_known_revision(url)
+        await require_supported_database_schema(url)
         async with open_database_context(server.url(name)) as owner, open_database_context(url) as database:
-            await SqlDomainKeyFence(owner).allow_writes(OLD, 1)
+            await SqlDomainKeyWriteControl(owner).allow_writes(OLD, 1)
             await SqlKeyWriter(owner).apply(key())
             reader = SqlKeyReader(database)
             assert await reader.get_record(KeyId("key-0")) is not None

@@ -12,20 +12,20 @@ import pytest
 
 from keystead.bootstrap.identity_trail import open_identity_trail
 from keystead.bootstrap.runtime.process import ENABLE_FAILPOINTS_VARIABLE, FAILPOINT_VARIABLE
-from keystead.core.failpoints import DurableStep, FailpointPosition
+from keystead.core.failpoints import DurableWriteKind, FailpointPosition
 from keystead.core.identities.principals import Identity, put_identity, remove_identity
 from keystead.core.identities.store import SealingKeyPurpose
 from keystead.errors import ConflictError, UnknownSealingKey
 from keystead.host.system import HostDisk
 from keystead.identifiers import AccountId
-from keystead.persistence.domain_directory import FORMAT_LEVEL_FILE
+from keystead.persistence.domain_directory import DATA_FORMAT_LEVEL_FILE
 from keystead.persistence.engine import open_database_context
 from keystead.persistence.sealed_file import list_key_file_names
 from keystead.persistence.shared_store import IDENTITY_STORE_NAME, fetch_sealed_store
 from keystead.primitives.digest import sha256
 from keystead.primitives.randomness import SystemRandomness
 from keystead.services.authentication.audit_trail import ChangeRecorder
-from keystead.services.authentication.changes import lock_for_restoring_old_version
+from keystead.services.authentication.changes import lock_identity_store_for_rollback
 from tests.simulators.identity_trail import AUDIT_EVENT, KEY, change_identity_store, read_host_audit_trail
 from tests.simulators.simulated_host import DEFAULT_TIME_MS
 
@@ -85,7 +85,7 @@ def test_a_register_whose_key_is_lost_can_be_replaced(repository, hosts):
         names(left, repository)
     with (
         open_identity_trail(left, KEY, left) as trail,
-        lock_for_restoring_old_version(
+        lock_identity_store_for_rollback(
             HostDisk(left), SystemRandomness(), repository, ChangeRecorder(trail, AUDIT_EVENT)
         ) as (
             credentials,
@@ -111,10 +111,10 @@ with change_identity_store(Path(sys.argv[1]), sys.argv[2]) as credentials:
 
 
 STEPS = (
-    *[f"{DurableStep.FILE_REPLACEMENT}:kill:{nth}" for nth in (1, 2)],
-    f"{DurableStep.AUDIT}:kill",
-    f"{DurableStep.REGISTER}:kill",
-    f"{DurableStep.FILE_REMOVAL}:kill",
+    *[f"{DurableWriteKind.FILE_REPLACEMENT}:kill:{nth}" for nth in (1, 2)],
+    f"{DurableWriteKind.AUDIT}:kill",
+    f"{DurableWriteKind.REGISTER}:kill",
+    f"{DurableWriteKind.FILE_REMOVAL}:kill",
 )
 """New key, register in the file; event in the trail; register in the database; former key."""
 
@@ -152,7 +152,7 @@ def test_a_command_merges_a_fork_before_it_changes_anything(repository, hosts):
     """At format level 4. The trail has the merge."""
     first, second = hosts
     for host in hosts:
-        HostDisk(host).write(FORMAT_LEVEL_FILE, b"4")
+        HostDisk(host).write(DATA_FORMAT_LEVEL_FILE, b"4")
     with change_identity_store(first, repository) as credentials:
         put(credentials, "ada")
     assert names(second, repository) == ["ada"]
@@ -167,7 +167,7 @@ def test_a_command_merges_a_fork_before_it_changes_anything(repository, hosts):
 
 
 def test_the_store_has_no_history_before_level_4(repository, hosts):
-    HostDisk(hosts[0]).write(FORMAT_LEVEL_FILE, b"3")
+    HostDisk(hosts[0]).write(DATA_FORMAT_LEVEL_FILE, b"3")
     with change_identity_store(hosts[0], repository) as credentials:
         put(credentials, "ada")
         assert credentials.current.history is None

@@ -22,18 +22,18 @@ from keystead.core.protocols.module_session.rewrapping import DomainKeyUsage, Wr
 from keystead.errors import ConflictError, FencedError
 from keystead.identifiers import DomainKeyId, KeyId, ModuleId
 from keystead.persistence import rewrapping
-from keystead.persistence.key_writer import SqlDomainKeyFence
+from keystead.persistence.key_writer import SqlDomainKeyWriteControl
 from keystead.persistence.rewrapping import (
     COUNT_KEYS_SKIPPED_BY_REWRAP_SQL,
     COUNT_KEYS_TO_REWRAP_SQL,
     KEYS_PER_SQL_STATEMENT,
     SELECT_KEYS_PAGE,
-    SELECT_KEYS_WITH_MATERIAL_TO_REWRAP,
-    SELECT_KEYS_WITH_METADATA_TO_REWRAP,
+    SELECT_KEYS_WHOSE_MATERIAL_NEEDS_REWRAP,
+    SELECT_KEYS_WHOSE_METADATA_NEEDS_REWRAP,
     SqlRewrapWriter,
     build_key_token_update_sql,
     build_metadata_update_sql,
-    build_replaced_keys_query,
+    build_query_for_keys_by_metadata_hash,
 )
 from keystead.persistence.sqlite import SqliteDatabase, WriteQueue, connect_to_read
 from tests.unit.persistence.test_keys import ACCOUNT, KEY, NEW, OLD, OTHER, REGION, new_key, next_head
@@ -117,7 +117,7 @@ def test_what_was_sealed_anew_takes_the_place_of_what_was_listed(ports: Any) -> 
         record = await ports.reader.get_record(KEY)
         assert (record.head, record.tokens) == (b"new " + new_key().head, {1: b"new token 1"})
         assert record.attachments == new_key().attachments
-        assert await ports.reader.list_metadata_pending_replication(FIRST, 9) == [(KEY, record.head)]
+        assert await ports.reader.list_keys_awaiting_replication(FIRST, 9) == [(KEY, record.head)]
         assert await ports.resting.list_keys_under_domain_key(OLD, FIRST, 9) == []
         rotation = await ports.rotations.get_latest()
         assert (rotation.rewrapped, rotation.last_rewrap) == (2, 7)
@@ -190,7 +190,7 @@ def test_a_batch_tells_whether_others_wait(database: Path, monkeypatch: pytest.M
 
     async def script() -> list[bool]:
         used = SqliteDatabase(database)
-        await SqlDomainKeyFence(used).allow_writes(NEW, 2)
+        await SqlDomainKeyWriteControl(used).allow_writes(NEW, 2)
         rewrap = SqlRewrapWriter(used)
         alone = await rewrap.rewrap(1, (), 7)
         monkeypatch.setattr(WriteQueue, "acquire", wait_before_another)
@@ -244,12 +244,12 @@ def test_keys_are_counted_in_portions(ports: Any, monkeypatch: pytest.MonkeyPatc
         ids = [KeyId(f"{number}0000000-0000-8000-8000-000000000000") for number in range(8)]
         await ports.writer.apply(KeyTransaction(tuple(new_key(each) for each in ids)))
         for together in (3, 4, 8, 9):
-            monkeypatch.setattr(rewrapping, "KEYS_PER_COUNT_QUERY", together)
+            monkeypatch.setattr(rewrapping, "MAX_KEYS_COUNTED_PER_QUERY", together)
             assert await ports.resting.count_keys_under_domain_key(OLD) == RemainingKeyCounts(8, 0)
         listed = await ports.resting.list_keys_under_domain_key(OLD, FIRST, 4)
         await ports.rewrap.rewrap(1, [moved(one, left_behind=True) for one in listed], 7)
         for together in (1, 2, 3, 4):
-            monkeypatch.setattr(rewrapping, "KEYS_PER_COUNT_QUERY", together)
+            monkeypatch.setattr(rewrapping, "MAX_KEYS_COUNTED_PER_QUERY", together)
             assert await ports.resting.count_keys_under_domain_key(OLD) == RemainingKeyCounts(4, 4)
 
     run(ports, script)
@@ -314,7 +314,10 @@ def test_operations_of_all_modules_and_starts_are_added_up(ports: Any) -> None:
         await count(MODULE, b"a" * 16, [DomainKeyUsage(OLD, 8, 2)])
         await count(MODULE, b"b" * 16, [DomainKeyUsage(OLD, 10, 0)])
         await count(ModuleId(b"m" * 16), b"a" * 16, [DomainKeyUsage(OLD, 100, 1)])
-        assert await ports.rotations.get_usage() == {OLD: TotalDomainKeyUsage(117, 4), NEW: TotalDomainKeyUsage(1, 0)}
+        assert await ports.rotations.get_usage_by_domain_key() == {
+            OLD: TotalDomainKeyUsage(117, 4),
+            NEW: TotalDomainKeyUsage(1, 0),
+        }
 
     run(ports, script)
 
@@ -326,7 +329,7 @@ def test_when_a_domain_key_was_added_is_known(ports: Any) -> None:
         await ports.fence.allow_writes(NEW, 99)
         assert await ports.rotations.get_domain_key_added_time(NEW) == 2
         assert await ports.rotations.get_domain_key_added_time(DomainKeyId(bytes(16))) == 0
-        assert await ports.rotations.list_backup_domain_keys(0) == []
+        assert await ports.rotations.list_domain_keys_needed_by_backups(0) == []
 
     run(ports, script)
 
@@ -334,13 +337,13 @@ def test_when_a_domain_key_was_added_is_known(ports: Any) -> None:
 @pytest.mark.parametrize(
     ("statement", "values"),
     [
-        (SELECT_KEYS_WITH_METADATA_TO_REWRAP, 3),
-        (SELECT_KEYS_WITH_MATERIAL_TO_REWRAP, 3),
+        (SELECT_KEYS_WHOSE_METADATA_NEEDS_REWRAP, 3),
+        (SELECT_KEYS_WHOSE_MATERIAL_NEEDS_REWRAP, 3),
         (SELECT_KEYS_PAGE, 7),
         (COUNT_KEYS_TO_REWRAP_SQL, 7),
         (COUNT_KEYS_SKIPPED_BY_REWRAP_SQL, 3),
         (build_metadata_update_sql(2), 14),
-        (build_replaced_keys_query(2), 4),
+        (build_query_for_keys_by_metadata_hash(2), 4),
         (build_key_token_update_sql(2), 10),
     ],
 )

@@ -6,7 +6,7 @@ import pytest
 
 from keystead.errors import SealError, UnknownSealingKey
 from keystead.persistence.sealed_file import SealedFile, list_key_file_names, unseal_file
-from keystead.primitives.labels import Label
+from keystead.primitives.labels import DomainSeparationLabel
 from tests.simulators.simulated_host import MemoryDisk, PowerCut, SeededRandomness
 
 NAME = "users"
@@ -15,7 +15,7 @@ BEFORE, AFTER = b"ada, ben", b"ada"
 
 def file_on(disk, seed=1, *, keyed=True):
     """Return the file as a process opens it at its start."""
-    return SealedFile(disk, NAME, Label.CREDENTIALS, SeededRandomness(seed, "file"), keyed=keyed)
+    return SealedFile(disk, NAME, DomainSeparationLabel.CREDENTIALS, SeededRandomness(seed, "file"), keyed=keyed)
 
 
 def disk_with(content, *, keyed=True):
@@ -43,12 +43,12 @@ def test_a_replaced_key_is_gone_and_opens_nothing(keyed):
         assert len(keys_on(disk)) == 1
         assert not keys_on(disk) & former
         assert file_on(disk).read() == AFTER
-        assert file.parse_generation(file.sealed) == (generation if keyed else generation - 1)
+        assert file.parse_generation(file.ciphertext) == (generation if keyed else generation - 1)
         stolen = MemoryDisk(SeededRandomness(0, "thief"))
         for name, content in copy.items():
             stolen.write(name, content)
         with pytest.raises(UnknownSealingKey):
-            file_on(stolen).unseal(file.sealed)
+            file_on(stolen).unseal(file.ciphertext)
 
 
 @pytest.mark.parametrize("keyed", [True, False], ids=["format 3", "format 1"])
@@ -101,7 +101,7 @@ def test_a_file_from_another_host_comes_with_its_key():
         disk = disk_with(BEFORE)
         disk.cut_power_at(cut)
         try:
-            file_on(disk, 2).replace_from_peer(theirs.sealed, theirs.key)
+            file_on(disk, 2).replace_from_peer(theirs.ciphertext, theirs.key)
         except PowerCut:
             assert file_on(disk).read() in (BEFORE, AFTER)
         else:
@@ -109,7 +109,7 @@ def test_a_file_from_another_host_comes_with_its_key():
     assert file_on(disk).read() == AFTER
     unchanged = disk.snapshot()
     with pytest.raises(SealError):
-        file_on(disk).replace_from_peer(theirs.sealed, file_on(disk_with(BEFORE)).key)
+        file_on(disk).replace_from_peer(theirs.ciphertext, file_on(disk_with(BEFORE)).key)
     assert disk.snapshot() == unchanged
 
 
@@ -132,7 +132,7 @@ def test_existing_files_keep_the_format_that_earlier_versions_read():
     assert disk.read(f"{NAME}.sealed")[:1] == b"\x01"
     file_on(disk).save(AFTER)
     assert disk.read(f"{NAME}.sealed")[:1] == b"\x01"
-    assert unseal_file(disk.read(f"{NAME}.sealed"), file_on(disk).key, Label.CREDENTIALS) == AFTER
+    assert unseal_file(disk.read(f"{NAME}.sealed"), file_on(disk).key, DomainSeparationLabel.CREDENTIALS) == AFTER
     file_on(disk).save_under_new_key(AFTER)
     assert disk.read(f"{NAME}.sealed")[:1] == b"\x03"
 

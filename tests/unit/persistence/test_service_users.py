@@ -14,10 +14,10 @@ from keystead.core.keys.record import GRANTS_ATTACHMENT, AliasChange, KeyTransac
 from keystead.errors import RepositoryUnavailable
 from keystead.persistence import engine, postgresql, schema, service_users
 from keystead.persistence.database import Database
-from keystead.persistence.domain_progress import SqlDomainProgressReader
+from keystead.persistence.domain_progress import SqlDomainStatusReader
 from keystead.persistence.key_reader import SqlKeyReader
-from keystead.persistence.key_writer import SqlDomainKeyFence, SqlKeyWriter
-from keystead.persistence.shared_store import IDENTITY_STORE_NAME, SharedStore
+from keystead.persistence.key_writer import SqlDomainKeyWriteControl, SqlKeyWriter
+from keystead.persistence.shared_store import IDENTITY_STORE_NAME, EncryptedFileSynchronizer
 from keystead.services.database.grants import PrivilegeManager
 from tests.postgresql import PostgresqlServer, running_server
 from tests.unit.persistence.test_keys import ACCOUNT, KEY, NAME, OLD, REGION, new_key, next_head
@@ -36,7 +36,7 @@ def test_a_role_logs_in_as_its_own_user_once_the_agent_says_so(tmp_path: Path) -
     (tmp_path / "addresses").write_text("host-a:7602\n")
     url = f"postgresql://keystead@hosts/keystead?servers={tmp_path}/addresses&sslcert=/state/storage/database.pem"
     assert postgresql.list_server_urls(url)[0].startswith("postgresql://keystead@host-a:7602/")
-    (tmp_path / service_users.SERVICE_USERS_ACTIVE_MARKER_FILE).touch()
+    (tmp_path / service_users.FLAG_FILE_FOR_PER_SERVICE_USERS).touch()
     (server,) = postgresql.list_server_urls(url)
     assert server.startswith("postgresql://keystead_storage@host-a:7602/")
     assert server.count("users%2Fstorage.pem") == 2
@@ -67,7 +67,7 @@ def test_services_work_with_their_rights_and_cannot_destroy_keys() -> None:
             assert await grants.grant_if_tables_changed()
         async with log_in(server, "coordinator") as database:
             assert [tuple(row) for row in await database.fetch("SELECT CAST(current_user AS TEXT)")] == [("keystead",)]
-            await SqlDomainKeyFence(database).allow_writes(OLD, 1)
+            await SqlDomainKeyWriteControl(database).allow_writes(OLD, 1)
         async with log_in(server, "cryptography") as database:
             await use_as_front_end(database)
         async with log_in(server, "storage") as database:
@@ -75,7 +75,9 @@ def test_services_work_with_their_rights_and_cannot_destroy_keys() -> None:
             assert await SqlKeyReader(database).get_durable_record(KEY) is not None
         for role in ("authentication", "keystores"):
             async with log_in(server, role) as database:
-                await SharedStore(database, IDENTITY_STORE_NAME, SimpleNamespace()).publish(b"sealed", 1, force=True)
+                await EncryptedFileSynchronizer(database, IDENTITY_STORE_NAME, SimpleNamespace()).publish(
+                    b"sealed", 1, force=True
+                )
         for role in service_users.PRIVILEGES_BY_SERVICE:
             async with log_in(server, role) as database:
                 for statement in ("TRUNCATE keys CASCADE", "DELETE FROM keys", "UPDATE domain_keys SET writable = 1"):
@@ -91,14 +93,14 @@ async def use_as_front_end(database: Database) -> None:
     await writer.apply(KeyTransaction((first,), (AliasChange(ACCOUNT, REGION, NAME, KEY, None),)))
     second = next_head(b"head 2", first.head, attachments={GRANTS_ATTACHMENT: encode_grants(())}, removed=(1,))
     await writer.apply(KeyTransaction((second,), (AliasChange(ACCOUNT, REGION, NAME, None, KEY),)))
-    progress = SqlDomainProgressReader(database)
+    progress = SqlDomainStatusReader(database)
     await asyncio.gather(
         progress.list_versions(1),
         progress.read_installed_versions(),
         progress.read_last_rotation(),
         progress.read_last_backup(),
     )
-    await progress.read_backlog(SimpleNamespace(old=[OLD], last_rewrap=0))
+    await progress.read_rotation_backlog(SimpleNamespace(old=[OLD], last_rewrap=0))
 
 
 @pytest.mark.slow

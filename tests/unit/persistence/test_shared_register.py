@@ -14,8 +14,12 @@ from keystead.persistence.database import Database
 from keystead.persistence.engine import open_database_context
 from keystead.persistence.lease import LeaseGuardedDatabase
 from keystead.persistence.sealed_file import SealedFile
-from keystead.persistence.shared_store import IDENTITY_STORE_NAME, UPSERT_STORE_IF_NEWER, SharedStore
-from keystead.primitives.labels import Label
+from keystead.persistence.shared_store import (
+    IDENTITY_STORE_NAME,
+    UPSERT_ENCRYPTED_FILE_IF_NEWER_SQL,
+    EncryptedFileSynchronizer,
+)
+from keystead.primitives.labels import DomainSeparationLabel
 from keystead.primitives.randomness import SystemRandomness
 from keystead.services.authentication.credentials import CredentialStore
 from tests.postgresql import PostgresqlServer
@@ -25,7 +29,7 @@ NAME = "users"
 
 def file_at(folder: Path) -> SealedFile:
     """Return the register of a host."""
-    return SealedFile(HostDisk(folder), NAME, Label.CREDENTIALS, SystemRandomness())
+    return SealedFile(HostDisk(folder), NAME, DomainSeparationLabel.CREDENTIALS, SystemRandomness())
 
 
 @pytest.fixture
@@ -52,7 +56,7 @@ def test_each_host_gets_what_another_one_changed(repository: str, hosts: tuple[S
     """The first host's register is shared when it first meets the database."""
 
     async def script(database: Database) -> None:
-        one, other = (SharedStore(database, NAME, file) for file in hosts)
+        one, other = (EncryptedFileSynchronizer(database, NAME, file) for file in hosts)
         await one.synchronize()
         await other.synchronize()
         assert hosts[1].changed  # so that its service reads it
@@ -75,7 +79,7 @@ def test_a_running_service_knows_the_access_keys_of_other_hosts(repository: str,
 
     async def script(database: Database) -> None:
         for credentials in (first, second):
-            await SharedStore(database, IDENTITY_STORE_NAME, credentials.file).synchronize()
+            await EncryptedFileSynchronizer(database, IDENTITY_STORE_NAME, credentials.file).synchronize()
         second.refresh()
         assert second.find(access_key_id, None) is not None
 
@@ -86,14 +90,16 @@ def test_a_database_that_was_rolled_back_revives_nothing(repository: str, hosts:
     """A host that remembers the newer register keeps it, and stores it again."""
 
     async def script(database: Database) -> None:
-        one, other = (SharedStore(database, NAME, file) for file in hosts)
+        one, other = (EncryptedFileSynchronizer(database, NAME, file) for file in hosts)
         await one.synchronize()
-        old = hosts[0].sealed
+        old = hosts[0].ciphertext
         hosts[0].save(b"nobody")
         await one.synchronize()
         await other.synchronize()
         await database.write(lambda transaction: transaction.execute("DELETE FROM registers"))
-        await database.write(lambda transaction: transaction.execute(UPSERT_STORE_IF_NEWER, (NAME, 9, old)))
+        await database.write(
+            lambda transaction: transaction.execute(UPSERT_ENCRYPTED_FILE_IF_NEWER_SQL, (NAME, 9, old))
+        )
         await database.write(lambda transaction: transaction.execute("UPDATE registers SET generation = 1"))
         await other.synchronize()
         assert hosts[1].read() == b"nobody"
@@ -107,11 +113,13 @@ def test_a_register_that_nobody_sealed_is_refused(repository: str, hosts: tuple[
     """So is one whose generation was raised."""
 
     async def script(database: Database) -> None:
-        shared = SharedStore(database, NAME, hosts[0])
+        shared = EncryptedFileSynchronizer(database, NAME, hosts[0])
         await shared.synchronize()
-        sealed = hosts[0].sealed or b""
+        sealed = hosts[0].ciphertext or b""
         raised = sealed[:1] + (7).to_bytes(8, "big") + sealed[9:]
-        await database.write(lambda transaction: transaction.execute(UPSERT_STORE_IF_NEWER, (NAME, 7, raised)))
+        await database.write(
+            lambda transaction: transaction.execute(UPSERT_ENCRYPTED_FILE_IF_NEWER_SQL, (NAME, 7, raised))
+        )
         with pytest.raises(SealError):
             await shared.synchronize()
         assert hosts[0].read() == b"ada"
@@ -123,7 +131,7 @@ def test_of_two_changes_at_the_same_time_one_wins(repository: str, hosts: tuple[
     """The other is reported, and undone when the command is repeated."""
 
     async def script(database: Database) -> None:
-        one, other = (SharedStore(database, NAME, file) for file in hosts)
+        one, other = (EncryptedFileSynchronizer(database, NAME, file) for file in hosts)
         await one.synchronize()
         await other.synchronize()
         hosts[0].save(b"ada, ben")
@@ -143,14 +151,16 @@ def test_a_writer_that_was_overtaken_learns_of_it(
     """Another host stored its register between the look and the write."""
 
     async def script(database: Database) -> None:
-        shared = SharedStore(database, NAME, hosts[0])
+        shared = EncryptedFileSynchronizer(database, NAME, hosts[0])
         await shared.synchronize()
         hosts[0].save(b"ada, ben")
         fetch = database.fetch
 
         async def overtaken(*arguments: object) -> object:
             rows = await fetch(*arguments)
-            await database.write(lambda transaction: transaction.execute(UPSERT_STORE_IF_NEWER, (NAME, 5, b"newer")))
+            await database.write(
+                lambda transaction: transaction.execute(UPSERT_ENCRYPTED_FILE_IF_NEWER_SQL, (NAME, 5, b"newer"))
+            )
             return rows
 
         monkeypatch.setattr(database, "fetch", overtaken)
@@ -170,7 +180,7 @@ def test_a_database_user_for_the_register_alone_suffices(
     server.query("GRANT SELECT, INSERT, UPDATE ON registers, writers TO keystead_users", name)
 
     async def script(database: Database) -> None:
-        one, other = (SharedStore(database, NAME, file) for file in hosts)
+        one, other = (EncryptedFileSynchronizer(database, NAME, file) for file in hosts)
         await one.synchronize()
         await other.synchronize()
         assert hosts[1].read() == b"ada"
@@ -193,7 +203,7 @@ def test_a_key_store_service_needs_little_of_the_database(
         for number, file in enumerate(hosts):
             lease = LeaseGuardedDatabase(database, NAME, f"host {number}", is_contended=False)
             await lease.acquire()
-            await SharedStore(lease, NAME, file).synchronize()
+            await EncryptedFileSynchronizer(lease, NAME, file).synchronize()
         assert hosts[1].read() == b"ada"
         with pytest.raises(RepositoryError):
             await database.fetch("SELECT * FROM keys")

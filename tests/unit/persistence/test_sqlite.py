@@ -22,7 +22,7 @@ from keystead.persistence import key_writer as sqlite_writing
 from keystead.persistence import sqlite as sql
 from keystead.persistence.engine import open_database_context
 from keystead.persistence.key_reader import SqlKeyReader
-from keystead.persistence.key_writer import SqlDomainKeyFence, SqlKeyWriter
+from keystead.persistence.key_writer import SqlDomainKeyWriteControl, SqlKeyWriter
 from keystead.persistence.sqlite import SqliteDatabase, connect_to_read
 
 ACCOUNT = AccountId("111122223333")
@@ -106,7 +106,7 @@ def test_a_locked_database_is_unavailable_and_then_serves_again(
         writer = SqlKeyWriter(keys)
         other = sql.connect_to_write(database)
         try:
-            await SqlDomainKeyFence(keys).allow_writes(DOMAIN_KEY, 1)
+            await SqlDomainKeyWriteControl(keys).allow_writes(DOMAIN_KEY, 1)
             other.execute("BEGIN IMMEDIATE")
             with pytest.raises(RepositoryUnavailable, match="SQLITE_BUSY"):
                 await writer.apply(key())
@@ -139,7 +139,7 @@ def test_a_full_disk_is_unavailable_changes_nothing_and_heals(database: Path) ->
         writer = SqlKeyWriter(keys)
         reader = SqlKeyReader(keys)
         try:
-            await SqlDomainKeyFence(keys).allow_writes(DOMAIN_KEY, 1)
+            await SqlDomainKeyWriteControl(keys).allow_writes(DOMAIN_KEY, 1)
             with full_disk(64 * 1024), pytest.raises(RepositoryUnavailable):
                 await writer.apply(key(token=bytes(1024 * 1024)))
             assert await reader.count_keys() == 0
@@ -158,7 +158,7 @@ def test_a_value_that_the_database_refuses_harms_no_one_else(database: Path) -> 
         keys = SqliteDatabase(database)
         writer = SqlKeyWriter(keys)
         try:
-            await SqlDomainKeyFence(keys).allow_writes(DOMAIN_KEY, 1)
+            await SqlDomainKeyWriteControl(keys).allow_writes(DOMAIN_KEY, 1)
             results = await asyncio.gather(
                 writer.apply(key(head=bytes(8 * 1024 * 1024))), writer.apply(key()), return_exceptions=True
             )
@@ -196,7 +196,7 @@ def test_a_value_of_another_type_is_refused(database: Path, edit: str) -> None:
 
     async def script() -> None:
         keys = SqliteDatabase(database)
-        await SqlDomainKeyFence(keys).allow_writes(DOMAIN_KEY, 1)
+        await SqlDomainKeyWriteControl(keys).allow_writes(DOMAIN_KEY, 1)
         await SqlKeyWriter(keys).apply(key())
         await keys.writer_thread.submit(lambda connection: connection.execute(edit).close())
         with pytest.raises(RecordError):
@@ -211,7 +211,7 @@ def test_an_alias_of_another_type_is_refused(database: Path) -> None:
 
     async def script() -> None:
         keys = SqliteDatabase(database)
-        await SqlDomainKeyFence(keys).allow_writes(DOMAIN_KEY, 1)
+        await SqlDomainKeyWriteControl(keys).allow_writes(DOMAIN_KEY, 1)
         await SqlKeyWriter(keys).apply(key())
         edit = "INSERT INTO aliases VALUES (?, ?, 'alias/a', x'00')"
         await keys.writer_thread.submit(
@@ -269,7 +269,7 @@ def test_who_may_not_write_reads_what_others_write() -> None:
         assert reader.stdin is not None
         assert reader.stdout is not None
         async with open_database_context(str(path)) as database:
-            await SqlDomainKeyFence(database).allow_writes(DOMAIN_KEY, 1)
+            await SqlDomainKeyWriteControl(database).allow_writes(DOMAIN_KEY, 1)
             for file in path.parent.iterdir():
                 file.chmod(0o444)
             path.parent.chmod(0o555)

@@ -9,29 +9,34 @@ from cryptography.hazmat.primitives.kdf.kbkdf import KBKDFHMAC, CounterLocation,
 from hypothesis import given
 from hypothesis import strategies as st
 
-from keystead.primitives.labels import Label
-from keystead.primitives.sealing import MAX_DERIVED_BYTES, derive, derive_block, prepare_key
+from keystead.primitives.labels import DomainSeparationLabel
+from keystead.primitives.sealing import MAX_DERIVED_BYTES, derive_block, derive_key_material, prepare_key_for_derivation
 
 
-@given(st.binary(min_size=16, max_size=200), st.sampled_from(Label), st.binary(max_size=300), st.integers(1, 64))
-def test_it_equals_the_library_s_kdf(key: bytes, label: Label, context: bytes, size: int) -> None:
+@given(
+    st.binary(min_size=16, max_size=200),
+    st.sampled_from(DomainSeparationLabel),
+    st.binary(max_size=300),
+    st.integers(1, 64),
+)
+def test_it_equals_the_library_s_kdf(key: bytes, label: DomainSeparationLabel, context: bytes, size: int) -> None:
     """KBKDF with HMAC-SHA-512 and an 8-bit counter after the fixed input."""
     fixed = label.value + b"\x00" + context + (8 * size).to_bytes(2, "big")
     standard = KBKDFHMAC(
         SHA512(), Mode.CounterMode, size, 1, None, CounterLocation.AfterFixed, None, None, fixed
     ).derive(key)
     out = bytearray(size)
-    derive(key, label, context, out)
+    derive_key_material(key, label, context, out)
     assert out == standard == hmac.new(key, fixed + b"\x01", hashlib.sha512).digest()[:size]
 
 
-@given(st.binary(min_size=16, max_size=200), st.sampled_from(Label), st.binary(max_size=300))
-def test_prepared_keys_derive_the_same_block(key: bytes, label: Label, context: bytes) -> None:
+@given(st.binary(min_size=16, max_size=200), st.sampled_from(DomainSeparationLabel), st.binary(max_size=300))
+def test_prepared_keys_derive_the_same_block(key: bytes, label: DomainSeparationLabel, context: bytes) -> None:
     """However often they are used."""
     out = bytearray(MAX_DERIVED_BYTES)
-    derive(key, label, context, out)
-    ready = prepare_key(key)
-    derive_block(ready, Label.SELF_TEST, b"something else")
+    derive_key_material(key, label, context, out)
+    ready = prepare_key_for_derivation(key)
+    derive_block(ready, DomainSeparationLabel.SELF_TEST, b"something else")
     assert out == derive_block(key, label, context) == derive_block(ready, label, context)
 
 
@@ -39,24 +44,24 @@ def test_every_input_matters() -> None:
     """Label, context, key and length."""
     outputs = set()
     for key in (bytes(32), b"\x01" * 32):
-        for label in Label:
+        for label in DomainSeparationLabel:
             for context in (b"", b"\x00", b"a"):
                 for size in (32, 64):
                     out = bytearray(size)
-                    derive(key, label, context, out)
+                    derive_key_material(key, label, context, out)
                     outputs.add(bytes(out[:32]))
-    assert len(outputs) == 2 * len(Label) * 3 * 2
+    assert len(outputs) == 2 * len(DomainSeparationLabel) * 3 * 2
 
 
 def test_more_than_a_block_is_refused() -> None:
     """Longer output would need another construction."""
     with pytest.raises(IndexError):
-        derive(bytes(32), Label.SELF_TEST, b"", bytearray(65))
+        derive_key_material(bytes(32), DomainSeparationLabel.SELF_TEST, b"", bytearray(65))
 
 
 def test_labels_are_unique() -> None:
     """They name their version, and have no zero byte, which is the separator."""
-    values = [label.value for label in Label]
-    assert len(set(values)) == len(Label.__members__)
+    values = [label.value for label in DomainSeparationLabel]
+    assert len(set(values)) == len(DomainSeparationLabel.__members__)
     assert all(value.startswith(b"keystead/v1/") and b"\x00" not in value for value in values)
-    assert list(Label.__members__) == sorted(Label.__members__)
+    assert list(DomainSeparationLabel.__members__) == sorted(DomainSeparationLabel.__members__)

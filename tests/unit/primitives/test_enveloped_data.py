@@ -19,7 +19,7 @@ SHORT = encode_public_key(rsa.generate_private_key(65537, 1024).public_key())  #
 @pytest.mark.parametrize("size", [0, 1, 15, 16, 17, 32, 4096])
 def test_openssl_decrypts_enveloped_data(tmp_path: Path, size: int) -> None:
     """Of any length."""
-    plaintext = SystemRandomness().token(size)
+    plaintext = SystemRandomness().generate_bytes(size)
     key, sealed = tmp_path / "key.pem", tmp_path / "enveloped.der"
     key.write_bytes(PLATFORM.environment.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption()))
     sealed.write_bytes(encrypt_enveloped_data(PLATFORM.public_key, bytearray(plaintext), SystemRandomness()))

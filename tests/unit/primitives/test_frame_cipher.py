@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from keystead.errors import ForgedFrame, SignatureError
 from keystead.primitives.digest import Mac, hash_with_label, require_equal, sha256
 from keystead.primitives.frame_cipher import FrameCipher
-from keystead.primitives.labels import Label
+from keystead.primitives.labels import DomainSeparationLabel
 
 KEY = bytes(range(32))
 
@@ -55,11 +55,11 @@ def test_a_mac_is_hmac_sha256(parts: list[bytes]) -> None:
 def test_a_labelled_digest_separates_its_parts() -> None:
     """The same bytes in other parts, or with another label, have another digest."""
     digests = {
-        hash_with_label(Label.KEY_ID, b"ab", b"c"),
-        hash_with_label(Label.KEY_ID, b"a", b"bc"),
-        hash_with_label(Label.KEY_ID, b"abc"),
-        hash_with_label(Label.KEY_ID, b"abc", b""),
-        hash_with_label(Label.MODULE_ID, b"ab", b"c"),
+        hash_with_label(DomainSeparationLabel.KEY_ID, b"ab", b"c"),
+        hash_with_label(DomainSeparationLabel.KEY_ID, b"a", b"bc"),
+        hash_with_label(DomainSeparationLabel.KEY_ID, b"abc"),
+        hash_with_label(DomainSeparationLabel.KEY_ID, b"abc", b""),
+        hash_with_label(DomainSeparationLabel.MODULE_ID, b"ab", b"c"),
     }
     assert len(digests) == 5
     assert sha256(b"a", b"bc") == hashlib.sha256(b"abc").digest()

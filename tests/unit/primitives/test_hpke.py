@@ -7,7 +7,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from keystead.errors import FormatError, SealError
-from keystead.primitives.hpke import OVERHEAD_BYTES, PUBLIC_KEY_BYTES, RecipientKey, seal_to
+from keystead.primitives.hpke import OVERHEAD_BYTES, PUBLIC_KEY_BYTES, RecipientKey, encrypt_to_public_key
 from keystead.primitives.randomness import SystemRandomness
 from keystead.primitives.secret import Secret
 
@@ -19,7 +19,7 @@ OTHER = RecipientKey.generate(SystemRandomness())
 @given(st.binary(max_size=50), st.binary(min_size=2, max_size=500))
 def test_only_the_recipient_opens_with_the_same_info(info: bytes, plaintext: bytes) -> None:
     """Otherwise SealError is raised."""
-    sealed = seal_to(KEY.public, info, plaintext)
+    sealed = encrypt_to_public_key(KEY.public_key, info, plaintext)
     assert len(sealed) == len(plaintext) + OVERHEAD_BYTES
     assert KEY.open(info, sealed).view == plaintext
     attempts: tuple[Callable[[], Secret], ...] = (
@@ -39,8 +39,8 @@ def test_only_the_recipient_opens_with_the_same_info(info: bytes, plaintext: byt
 def test_a_key_follows_from_its_secret() -> None:
     """A secret of the wrong size is refused."""
     again = RecipientKey.from_secret(Secret.from_buffer(bytearray(KEY.get_secret().view)))
-    assert again.public == KEY.public
-    assert again.open(b"", seal_to(KEY.public, b"", b"content")).view.tobytes() == b"content"
+    assert again.public_key == KEY.public_key
+    assert again.open(b"", encrypt_to_public_key(KEY.public_key, b"", b"content")).view.tobytes() == b"content"
     with pytest.raises(FormatError):
         RecipientKey.from_secret(Secret.zeros(95))
     assert repr(again) == "<RecipientKey>"
@@ -48,10 +48,10 @@ def test_a_key_follows_from_its_secret() -> None:
 
 @pytest.mark.parametrize(
     "public",
-    [b"", KEY.public[:-1], KEY.public + b"\x00", b"\xff" * PUBLIC_KEY_BYTES, KEY.public[:-32] + bytes(32)],
+    [b"", KEY.public_key[:-1], KEY.public_key + b"\x00", b"\xff" * PUBLIC_KEY_BYTES, KEY.public_key[:-32] + bytes(32)],
     ids=["empty", "truncated", "trailing byte", "coefficients out of range", "point of low order"],
 )
 def test_invalid_public_keys_are_refused(public: bytes) -> None:
     """With FormatError."""
     with pytest.raises(FormatError):
-        seal_to(public, b"", b"content")
+        encrypt_to_public_key(public, b"", b"content")

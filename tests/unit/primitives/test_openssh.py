@@ -11,7 +11,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from keystead.errors import FormatError, SignatureError
-from keystead.primitives.labels import Label
+from keystead.primitives.labels import DomainSeparationLabel
 from keystead.primitives.openssh import (
     FIDO_KEY_TYPE,
     OperatorKey,
@@ -47,20 +47,20 @@ def _ssh_keygen_verifies(folder: Path, public_line: str, signature: bytes, messa
 
 def test_ssh_keygen_verifies_our_signature(tmp_path: Path) -> None:
     """And refuses it for another message."""
-    assert _ssh_keygen_verifies(tmp_path, KEY.public_line, SIGNATURE, MESSAGE)
-    assert not _ssh_keygen_verifies(tmp_path, KEY.public_line, SIGNATURE, MESSAGE + b"!")
-    assert not _ssh_keygen_verifies(tmp_path, OTHER.public_line, SIGNATURE, MESSAGE)
+    assert _ssh_keygen_verifies(tmp_path, KEY.openssh_public_key, SIGNATURE, MESSAGE)
+    assert not _ssh_keygen_verifies(tmp_path, KEY.openssh_public_key, SIGNATURE, MESSAGE + b"!")
+    assert not _ssh_keygen_verifies(tmp_path, OTHER.openssh_public_key, SIGNATURE, MESSAGE)
 
 
 def test_we_verify_signatures_of_ssh_keygen(tmp_path: Path) -> None:
     """And load its key files."""
     assert _ssh_keygen("-q", "-t", "ed25519", "-N", "", "-C", "an operator", "-f", str(tmp_path / "key"))
     key = OperatorKey.load((tmp_path / "key").read_bytes(), "an operator")
-    assert key.public_line == (tmp_path / "key.pub").read_text().strip()
+    assert key.openssh_public_key == (tmp_path / "key.pub").read_text().strip()
     (tmp_path / "message").write_bytes(MESSAGE)
     assert _ssh_keygen("-Y", "sign", "-f", str(tmp_path / "key"), "-n", NAMESPACE, str(tmp_path / "message"))
     signature = dearmor((tmp_path / "message.sig").read_text())
-    verify_sshsig(key.public, NAMESPACE, MESSAGE, signature)
+    verify_sshsig(key.public_key, NAMESPACE, MESSAGE, signature)
     assert signature == key.sign(NAMESPACE, MESSAGE)
 
 
@@ -74,17 +74,17 @@ def test_signatures_over_sha_256_are_accepted(tmp_path: Path) -> None:
     assert _ssh_keygen(*sign)
     signature = dearmor((tmp_path / "message.sig").read_text())
     assert b"sha256" in signature
-    verify_sshsig(KEY.public, NAMESPACE, MESSAGE, signature)
+    verify_sshsig(KEY.public_key, NAMESPACE, MESSAGE, signature)
     for other in (b"sha512", b"sha384"):
         with pytest.raises(SignatureError):
-            verify_sshsig(KEY.public, NAMESPACE, MESSAGE, signature.replace(b"sha256", other))
+            verify_sshsig(KEY.public_key, NAMESPACE, MESSAGE, signature.replace(b"sha256", other))
 
 
 def _reserving(signed: bytes, told: bytes) -> bytes:
     """Return a signature whose reserved field may differ from the signed one."""
     raw = KEY._key.sign(build_signed_data(NAMESPACE, MESSAGE, reserved=signed))  # noqa: SLF001 - it signs no such thing
     parts = (
-        KEY.public.to_wire(),
+        KEY.public_key.to_wire(),
         NAMESPACE.encode(),
         told,
         b"sha512",
@@ -95,12 +95,12 @@ def _reserving(signed: bytes, told: bytes) -> bytes:
 
 def test_the_reserved_field_is_verified(tmp_path: Path) -> None:
     """Otherwise anyone could change a signature, and the hash of the document that contains it."""
-    verify_sshsig(KEY.public, NAMESPACE, MESSAGE, _reserving(b"a tag", b"a tag"))
+    verify_sshsig(KEY.public_key, NAMESPACE, MESSAGE, _reserving(b"a tag", b"a tag"))
     added = _reserving(b"", b"a tag")
-    assert _ssh_keygen_verifies(tmp_path, KEY.public_line, added, MESSAGE)
+    assert _ssh_keygen_verifies(tmp_path, KEY.openssh_public_key, added, MESSAGE)
     for signature in (added, _reserving(b"a tag", b""), _reserving(b"a tag", b"a bag")):
         with pytest.raises(SignatureError):
-            verify_sshsig(KEY.public, NAMESPACE, MESSAGE, signature)
+            verify_sshsig(KEY.public_key, NAMESPACE, MESSAGE, signature)
 
 
 def test_ssh_keygen_reads_our_key_file(tmp_path: Path) -> None:
@@ -110,7 +110,7 @@ def test_ssh_keygen_reads_our_key_file(tmp_path: Path) -> None:
     path.write_bytes(KEY.dump())
     (tmp_path / "message").write_bytes(MESSAGE)
     assert _ssh_keygen("-Y", "sign", "-f", str(path), "-n", NAMESPACE, str(tmp_path / "message"))
-    verify_sshsig(KEY.public, NAMESPACE, MESSAGE, dearmor((tmp_path / "message.sig").read_text()))
+    verify_sshsig(KEY.public_key, NAMESPACE, MESSAGE, dearmor((tmp_path / "message.sig").read_text()))
 
 
 def _fido_signature(key: Ed25519PrivateKey, public: OperatorPublicKey, *flags: int) -> bytes:
@@ -175,11 +175,11 @@ def test_a_device_s_signature_has_one_form(wire: bytes, told: str) -> None:
 
 def test_a_signature_is_bound_to_key_namespace_and_message() -> None:
     """Otherwise SignatureError is raised."""
-    verify_sshsig(KEY.public, NAMESPACE, MESSAGE, SIGNATURE)
+    verify_sshsig(KEY.public_key, NAMESPACE, MESSAGE, SIGNATURE)
     for public, namespace, message in (
-        (OTHER.public, NAMESPACE, MESSAGE),
-        (KEY.public, "file", MESSAGE),
-        (KEY.public, NAMESPACE, MESSAGE + b"!"),
+        (OTHER.public_key, NAMESPACE, MESSAGE),
+        (KEY.public_key, "file", MESSAGE),
+        (KEY.public_key, NAMESPACE, MESSAGE + b"!"),
     ):
         with pytest.raises(SignatureError):
             verify_sshsig(public, namespace, message, SIGNATURE)
@@ -191,14 +191,14 @@ def test_a_flipped_bit_anywhere_is_refused() -> None:
         forged = bytearray(SIGNATURE)
         forged[bit // 8] ^= 1 << bit % 8
         with pytest.raises(SignatureError):
-            verify_sshsig(KEY.public, NAMESPACE, MESSAGE, bytes(forged))
+            verify_sshsig(KEY.public_key, NAMESPACE, MESSAGE, bytes(forged))
 
 
 def test_a_signature_has_one_form() -> None:
     """Bytes cannot move between its fields."""
     split = SIGNATURE[:-68] + struct.pack(">I", 59) + SIGNATURE[-64:]
     with pytest.raises(SignatureError):
-        verify_sshsig(KEY.public, NAMESPACE, MESSAGE, split)
+        verify_sshsig(KEY.public_key, NAMESPACE, MESSAGE, split)
 
 
 @given(st.one_of(st.binary(max_size=300), st.integers(0, len(SIGNATURE) - 1).map(lambda size: SIGNATURE[:size])))
@@ -206,7 +206,7 @@ def test_arbitrary_and_truncated_bytes_are_refused(signature: bytes) -> None:
     """With SignatureError only, and so are trailing bytes."""
     for forged in (signature, SIGNATURE + signature + b"\x00"):
         with pytest.raises(SignatureError):
-            verify_sshsig(KEY.public, NAMESPACE, MESSAGE, forged)
+            verify_sshsig(KEY.public_key, NAMESPACE, MESSAGE, forged)
 
 
 @given(st.binary(max_size=120))
@@ -215,15 +215,15 @@ def test_malformed_public_keys_are_refused(wire: bytes) -> None:
     with pytest.raises(FormatError):
         OperatorPublicKey.from_wire(wire)
     with pytest.raises(FormatError):
-        OperatorPublicKey.from_wire(KEY.public.to_wire() + wire + b"\x00")
+        OperatorPublicKey.from_wire(KEY.public_key.to_wire() + wire + b"\x00")
     with pytest.raises(FormatError):
         OperatorPublicKey.from_line(wire.decode("latin-1"))
 
 
 def test_a_line_must_name_the_type_of_its_key() -> None:
     """The comment does not matter."""
-    kind, key, _ = KEY.public_line.split(" ", 2)
-    assert OperatorPublicKey.from_line(f"{kind} {key} any words") == KEY.public
+    kind, key, _ = KEY.openssh_public_key.split(" ", 2)
+    assert OperatorPublicKey.from_line(f"{kind} {key} any words") == KEY.public_key
     with pytest.raises(FormatError):
         OperatorPublicKey.from_line(f"ssh-rsa {key}")
 
@@ -253,7 +253,12 @@ def test_invalid_key_files_are_refused(tmp_path: Path) -> None:
 
 def test_the_ed25519_signature_is_over_label_and_message() -> None:
     """Modules can verify it. The repr of a key shows only its comment."""
-    verify_ed25519(KEY.ed25519, Label.SESSION_HELLO, b"hello", KEY.sign_ed25519(Label.SESSION_HELLO, b"hello"))
+    verify_ed25519(
+        KEY.ed25519,
+        DomainSeparationLabel.SESSION_HELLO,
+        b"hello",
+        KEY.sign_ed25519(DomainSeparationLabel.SESSION_HELLO, b"hello"),
+    )
     assert repr(KEY) == "<OperatorKey 'first operator'>"
 
 

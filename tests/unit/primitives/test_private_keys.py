@@ -117,7 +117,7 @@ def test_moving_a_result_to_a_buffer_erases_it() -> None:
     assert move_to_buffer(result) == b"secret"
     assert result == bytes(6)
     assert move_to_buffer(b"x") == b"x"
-    with Secret.from_library_bytes(bytes(bytearray(b"another"))) as secret:
+    with Secret.from_bytes_erasing_original(bytes(bytearray(b"another"))) as secret:
         assert bytes(secret.view) == b"another"
 
 

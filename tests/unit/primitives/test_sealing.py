@@ -6,28 +6,36 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from keystead.errors import SealError
-from keystead.primitives.labels import Label
-from keystead.primitives.opening import open_into, open_key
-from keystead.primitives.sealing import NONCE_BYTES, OVERHEAD_BYTES, MessageKey, derive, prepare_key, seal, unseal
+from keystead.primitives.labels import DomainSeparationLabel
+from keystead.primitives.opening import decrypt_into_buffer, decrypt_secret
+from keystead.primitives.sealing import (
+    NONCE_BYTES,
+    OVERHEAD_BYTES,
+    MessageKey,
+    derive_key_material,
+    prepare_key_for_derivation,
+    seal,
+    unseal,
+)
 
 KEY = bytes(range(32))
 OTHER_KEY = bytes(range(1, 33))
 NONCE_ONE = bytes(range(16))
-LABEL = Label.KEY_HEAD
+LABEL = DomainSeparationLabel.KEY_HEAD
 
 
 @given(st.binary(max_size=5000), st.binary(max_size=300), st.binary(min_size=NONCE_BYTES, max_size=NONCE_BYTES))
 def test_every_function_opens_sealed_bytes(plaintext: bytes, aad: bytes, nonce: bytes) -> None:
-    """unseal, open_key and open_into agree, and the overhead is constant."""
+    """unseal, open_key and decrypt_into_buffer agree, and the overhead is constant."""
     sealed = seal(KEY, LABEL, nonce, plaintext, aad)
     assert len(sealed) == len(plaintext) + OVERHEAD_BYTES
     assert unseal(KEY, LABEL, nonce, sealed, aad) == plaintext
-    assert sealed == seal(prepare_key(KEY), LABEL, nonce, plaintext, aad)
-    assert unseal(prepare_key(KEY), LABEL, nonce, sealed, aad) == plaintext
-    with open_key(KEY, LABEL, nonce, sealed, aad) as secret:
+    assert sealed == seal(prepare_key_for_derivation(KEY), LABEL, nonce, plaintext, aad)
+    assert unseal(prepare_key_for_derivation(KEY), LABEL, nonce, sealed, aad) == plaintext
+    with decrypt_secret(KEY, LABEL, nonce, sealed, aad) as secret:
         assert secret.view == plaintext
     out = bytearray(len(plaintext) + 7)
-    assert open_into(MessageKey(KEY, LABEL, nonce), sealed, aad, memoryview(out)) == len(plaintext)
+    assert decrypt_into_buffer(MessageKey(KEY, LABEL, nonce), sealed, aad, memoryview(out)) == len(plaintext)
     assert out == plaintext + bytes(7)
 
 
@@ -45,33 +53,38 @@ def test_a_flipped_bit_anywhere_does_not_open(data: st.DataObject, plaintext: by
 @given(st.binary(max_size=200), st.binary(max_size=20))
 def test_arbitrary_bytes_do_not_open(sealed: bytes, nonce: bytes) -> None:
     """They raise only SealError."""
-    for opening in (unseal, open_key):
+    for opening in (unseal, decrypt_secret):
         with pytest.raises(SealError):
             opening(KEY, LABEL, nonce, sealed, b"")
 
 
 @pytest.mark.parametrize(
     ("key", "label", "aad"),
-    [(OTHER_KEY, LABEL, b"aad"), (KEY, Label.KEY_TOKEN, b"aad"), (KEY, LABEL, b""), (KEY, LABEL, b"aad2")],
+    [
+        (OTHER_KEY, LABEL, b"aad"),
+        (KEY, DomainSeparationLabel.KEY_TOKEN, b"aad"),
+        (KEY, LABEL, b""),
+        (KEY, LABEL, b"aad2"),
+    ],
     ids=["other key", "other label", "no aad", "other aad"],
 )
-def test_another_key_label_or_binding_does_not_open(key: bytes, label: Label, aad: bytes) -> None:
+def test_another_key_label_or_binding_does_not_open(key: bytes, label: DomainSeparationLabel, aad: bytes) -> None:
     """No plaintext remains in the buffer."""
     sealed = seal(KEY, LABEL, NONCE_ONE, b"plaintext", b"aad")
     with pytest.raises(SealError):
         unseal(key, label, NONCE_ONE, sealed, aad)
     out = bytearray(b"\xff" * 9)
     with pytest.raises(SealError):
-        open_into(MessageKey(key, label, NONCE_ONE), sealed, aad, memoryview(out))
+        decrypt_into_buffer(MessageKey(key, label, NONCE_ONE), sealed, aad, memoryview(out))
     assert b"plaintext" not in out
     with pytest.raises(SealError):
-        open_key(key, label, NONCE_ONE, sealed, aad)
+        decrypt_secret(key, label, NONCE_ONE, sealed, aad)
 
 
 def test_no_ciphertext_opens_under_two_keys() -> None:
     """The commitment refuses a ciphertext whose GCM tag is valid under a second key."""
     derived = bytearray(64)
-    derive(OTHER_KEY, LABEL, NONCE_ONE, derived)
+    derive_key_material(OTHER_KEY, LABEL, NONCE_ONE, derived)
     fits_other = AESGCM(bytes(derived[:32])).encrypt(bytes(12), b"attack", b"")
     commitment = seal(KEY, LABEL, NONCE_ONE, b"attack", b"")[-32:]
     for key in (KEY, OTHER_KEY):
@@ -82,7 +95,7 @@ def test_no_ciphertext_opens_under_two_keys() -> None:
 def test_sealing_follows_the_specification() -> None:
     """AES-256-GCM with the first half of the derived bytes, followed by the second half."""
     derived = bytearray(64)
-    derive(KEY, LABEL, NONCE_ONE, derived)
+    derive_key_material(KEY, LABEL, NONCE_ONE, derived)
     expected = AESGCM(bytes(derived[:32])).encrypt(bytes(12), b"message", b"aad") + derived[32:]
     assert seal(KEY, LABEL, NONCE_ONE, b"message", b"aad") == expected
 
@@ -95,9 +108,9 @@ def test_a_message_of_a_series_opens_with_its_own_number_alone(messages: list[by
         sealed = key.seal(message, b"aad", number)
         assert key.unseal(sealed, b"aad", number) == message
         out = memoryview(bytearray(len(message)))
-        assert open_into(key, sealed, b"aad", out, number) == len(message)
+        assert decrypt_into_buffer(key, sealed, b"aad", out, number) == len(message)
         assert out == message
         with pytest.raises(SealError):
             key.unseal(sealed, b"aad", number + 1)
         with pytest.raises(SealError):
-            open_into(key, sealed, b"aad", out, number + 1)
+            decrypt_into_buffer(key, sealed, b"aad", out, number + 1)

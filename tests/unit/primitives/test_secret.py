@@ -46,7 +46,7 @@ def test_from_buffer_wipes_the_buffer() -> None:
 def test_from_result_erases_the_result() -> None:
     """The bytes object contains zeros."""
     result = bytes(bytearray(MATERIAL))
-    secret = Secret.from_library_bytes(result)
+    secret = Secret.from_bytes_erasing_original(result)
     assert result == bytes(32)
     assert secret.view == MATERIAL
 

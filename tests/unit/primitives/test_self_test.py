@@ -7,7 +7,7 @@ from keystead.primitives import self_test
 from keystead.primitives.digest import Mac
 from keystead.primitives.frame_cipher import FrameCipher
 from keystead.primitives.hpke import RecipientKey
-from keystead.primitives.labels import Label
+from keystead.primitives.labels import DomainSeparationLabel
 from keystead.primitives.secret import Secret
 from keystead.primitives.signatures import IdentityKey
 
@@ -32,12 +32,12 @@ class _BrokenCipher(FrameCipher):
 
 
 class _BrokenIdentity(IdentityKey):
-    def sign(self, label: Label, message: bytes) -> bytes:
+    def sign(self, label: DomainSeparationLabel, message: bytes) -> bytes:
         return _flipped(super().sign(label, message))
 
 
 class _BrokenEd25519(IdentityKey):
-    def sign_ed25519(self, label: Label, message: bytes) -> bytes:
+    def sign_ed25519(self, label: DomainSeparationLabel, message: bytes) -> bytes:
         return _flipped(super().sign_ed25519(label, message))
 
 

@@ -8,7 +8,7 @@ from cryptography.hazmat.primitives.asymmetric.utils import decode_dss_signature
 from cryptography.hazmat.primitives.hashes import SHA512
 
 from keystead.errors import FormatError, SignatureError
-from keystead.primitives.web_keys import decode_base64url, load_web_key, verify_web_signature
+from keystead.primitives.web_keys import decode_base64url, load_json_web_key, verify_web_signature
 
 MODULUS = (
     "ofgWCuLjybRlzo0tZWJjNiuSfb4p4fAkd_wWJcyQoTbji9k0l8W26mPddxHmfHQp-Vaw-4qPCJrcS2mJPMEzP1Pt0Bm4d4QlL-yRT-SFd2lZS-pCgNMs"
@@ -49,7 +49,7 @@ ED_TOKEN = (
     ("key", "algorithm", "token"), [(RSA, "RS256", RSA_TOKEN), (EC, "ES256", EC_TOKEN), (ED, "EdDSA", ED_TOKEN)]
 )
 def test_the_examples_of_the_standards_verify(key, algorithm, token):
-    (found, *_), public = load_web_key(key)
+    (found, *_), public = load_json_web_key(key)
     assert found == algorithm
     signed, signature = token[0].encode(), decode_base64url(token[1])
     verify_web_signature(found, public, signed, signature)
@@ -63,7 +63,7 @@ def test_numbers_with_leading_zeros_keep_their_size():
     private = ec.generate_private_key(ec.SECP521R1())
     numbers = private.public_key().public_numbers()
     x, y = (urlsafe_b64encode(one.to_bytes(66, "big")).decode().rstrip("=") for one in (numbers.x, numbers.y))
-    (algorithm,), public = load_web_key({"kty": "EC", "crv": "P-521", "x": x, "y": y})
+    (algorithm,), public = load_json_web_key({"kty": "EC", "crv": "P-521", "x": x, "y": y})
     both = decode_dss_signature(private.sign(b"message", ec.ECDSA(SHA512())))
     verify_web_signature(algorithm, public, b"message", b"".join([one.to_bytes(66, "big") for one in both]))
 
@@ -91,7 +91,7 @@ def test_numbers_with_leading_zeros_keep_their_size():
 )
 def test_other_keys_are_refused(key):
     with pytest.raises(FormatError):
-        load_web_key(key)
+        load_json_web_key(key)
 
 
 @pytest.mark.parametrize("text", ["AQAB=", "AQ+B", "AQ/B", "A", "AR", "AQ B", "AQ\nB", "AQAé"])

@@ -51,16 +51,16 @@ def test_the_shared_certificate_is_revoked_only_after_all_servers_admit_the_new_
 
     run_rounds(first)
     assert not first.uses_per_service_certificates()
-    assert A.client_certificate in first.list_trusted(HOSTS)
+    assert A.client_certificate in first.list_certificates_to_trust(HOSTS)
     run_rounds(first, second)
     assert (first.uses_per_service_certificates(), second.uses_per_service_certificates()) == (
         True,
         False,
     )  # the second host has no certificates
     for agent in (first, second, *start_agents(tmp_path)):
-        assert agent.list_trusted(HOSTS) == [*issued, B.client_certificate]
+        assert agent.list_certificates_to_trust(HOSTS) == [*issued, B.client_certificate]
         assert agent.list_revoked() == [A.signer.hex()]
-    assert second.list_trusted([B]) == [B.client_certificate]
+    assert second.list_certificates_to_trust([B]) == [B.client_certificate]
 
 
 @pytest.mark.parametrize(

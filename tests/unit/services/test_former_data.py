@@ -26,7 +26,7 @@ def test_copies_are_limited_by_age_number_and_size(ages_and_sizes: list[tuple[in
     copies = [
         OldDataDirectory(Path(str(n)), NOW_MS - days * DAY_MS, size) for n, (days, size) in enumerate(ages_and_sizes)
     ]
-    assert former_data.select_expired_directories(copies, NOW_MS, disk_bytes=1000) == [copies[n] for n in removed]
+    assert former_data.select_expired_data_directories(copies, NOW_MS, disk_bytes=1000) == [copies[n] for n in removed]
 
 
 def test_a_copy_that_was_renamed_is_not_listed(tmp_path: Path) -> None:

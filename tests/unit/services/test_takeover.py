@@ -16,8 +16,12 @@ from keystead.core.database_takeover import TIMELINES_SKIPPED_ON_PROMOTION, Take
 from keystead.errors import PeerUnavailable
 from keystead.services.database.cluster_records import ClusterStateStore
 from keystead.services.database.etcd import EtcdKeyValue
-from keystead.services.database.skipped_timelines import SkippedTimelineHistoryFiles
-from keystead.services.database.takeover import MAX_FENCED_POLLS, POLLS_BEFORE_FENCING, TakeoverParticipant
+from keystead.services.database.skipped_timelines import TimelineSkipper
+from keystead.services.database.takeover import (
+    MAX_POLLS_WAITING_FOR_FAILOVER,
+    POLLS_BEFORE_FENCING,
+    TakeoverParticipant,
+)
 
 LEADER, SYNC, CONFIG, FAILOVER = (f"/service/keystead/{name}" for name in ("leader", "sync", "config", "failover"))
 STRICT = {"synchronous_mode": True, "synchronous_mode_strict": True}
@@ -67,7 +71,7 @@ class Standby:
         self.fields: dict[str, Any] = {}
         self.wal_directory = directory / name / "postgresql" / "pg_wal"
         self.wal_directory.mkdir(parents=True)
-        self.timelines = SkippedTimelineHistoryFiles(directory / name)
+        self.timelines = TimelineSkipper(directory / name)
         self.can_store_fence = True
         self._arguments = (name, ClusterStateStore(name, etcd), self, self.timelines, Mock())
         self.start_agent(is_fenced=False)
@@ -219,7 +223,7 @@ def test_a_vote_counts_only_for_the_sync_key_that_it_saw(cluster: Cluster) -> No
 
 
 def test_a_standby_streams_again_if_another_one_never_votes(cluster: Cluster) -> None:
-    cluster.poll(POLLS_BEFORE_FENCING + MAX_FENCED_POLLS, [cluster.b])
+    cluster.poll(POLLS_BEFORE_FENCING + MAX_POLLS_WAITING_FOR_FAILOVER, [cluster.b])
     assert cluster.b.agent.is_fenced
     cluster.poll(1, [cluster.b])
     assert not any([cluster.b.agent.is_fenced, cluster.list_votes()])
@@ -260,7 +264,7 @@ def test_placeholders_replace_no_real_timeline_and_stay_once_one_follows(cluster
     standby = cluster.b
     for timeline in (2, 4):
         (standby.wal_directory / f"{timeline:08X}.history").write_text("real")
-    standby.timelines.stage(2, 11)
+    standby.timelines.prepare_placeholder_files(2, 11)
     standby.run_pre_promote()
     standby.timelines.remove_unused()
     is_real = {path.stem[-1]: path.read_text() == "real" for path in standby.wal_directory.iterdir()}

@@ -3,7 +3,7 @@
 import pytest
 
 from keystead.errors import SignatureError
-from keystead.primitives.labels import Label
+from keystead.primitives.labels import DomainSeparationLabel
 from keystead.primitives.randomness import SystemRandomness
 from keystead.primitives.signatures import ED25519_SIGNATURE_BYTES, IdentityKey, verify
 from tests.simulators.quick_signatures import MLDSA65_SIZE, quick_signatures
@@ -13,22 +13,22 @@ def test_each_half_still_tells_who_signed_what() -> None:
     """Another message, another key, or half of another's signature: refused, however often it is tried."""
     with quick_signatures():
         key, other = (IdentityKey.generate(SystemRandomness()) for _ in range(2))
-        mine, others = (one.sign(Label.PROMISE, b"message") for one in (key, other))
+        mine, others = (one.sign(DomainSeparationLabel.PROMISE, b"message") for one in (key, other))
         assert len(mine) == ED25519_SIGNATURE_BYTES + MLDSA65_SIZE
-        verify(key.public, Label.PROMISE, b"message", mine)
+        verify(key.public_key, DomainSeparationLabel.PROMISE, b"message", mine)
         halves = (
             mine[:ED25519_SIGNATURE_BYTES] + others[ED25519_SIGNATURE_BYTES:],
             others[:ED25519_SIGNATURE_BYTES] + mine[ED25519_SIGNATURE_BYTES:],
         )
         for message, signature in [(b"massage", mine), *((b"message", one) for one in (others, *halves))] * 2:
             with pytest.raises(SignatureError):
-                verify(key.public, Label.PROMISE, message, signature)
+                verify(key.public_key, DomainSeparationLabel.PROMISE, message, signature)
 
 
 def test_real_ones_are_back_afterwards() -> None:
     """What was signed so does not verify outside."""
     with quick_signatures():
         key = IdentityKey.generate(SystemRandomness())
-        signed = key.sign(Label.PROMISE, b"message")
+        signed = key.sign(DomainSeparationLabel.PROMISE, b"message")
     with pytest.raises(SignatureError):
-        verify(key.public, Label.PROMISE, b"message", signed)
+        verify(key.public_key, DomainSeparationLabel.PROMISE, b"message", signed)

@@ -245,7 +245,7 @@ def test_the_dice_of_two_processes_are_independent() -> None:
     one, again, other = SeededRandomness(1, "a"), SeededRandomness(1, "a"), SeededRandomness(1, "b")
     buffer = bytearray(16)
     again.fill(buffer)
-    assert one.token(16) == bytes(buffer) != other.token(16)
+    assert one.generate_bytes(16) == bytes(buffer) != other.generate_bytes(16)
 
 
 def test_a_cut_write_leaves_the_old_or_the_new_content() -> None:

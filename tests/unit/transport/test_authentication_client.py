@@ -11,21 +11,21 @@ from keystead.core.protocols.authentication import (
     AuthenticatedRequest,
     AuthenticationBatch,
     AuthenticationRequest,
+    AuthenticationResultBatch,
     Challenge,
     ChallengeResponse,
-    DenialVerdict,
-    VerdictBatch,
+    RequestDenial,
     decode_message_to_authentication_service,
     encode,
 )
 from keystead.errors import PeerUnavailable, ServiceError
 from keystead.identifiers import OperatorId
 from keystead.primitives.openssh import OperatorKey
-from keystead.services.authentication.authenticator import UNAVAILABLE_VERDICT
+from keystead.services.authentication.authenticator import MODULES_UNREACHABLE_ERROR
 from keystead.transport.clients.authentication_client import (
     BATCH_FLUSH_THRESHOLD_REQUESTS,
     MAX_BATCH_REQUESTS,
-    PIPELINE_THRESHOLD_REQUESTS,
+    MIN_REQUESTS_FOR_SECOND_BATCH,
     REQUEST_TIMEOUT_SECONDS,
     AuthenticationClient,
 )
@@ -79,8 +79,8 @@ class OneWire(UnixNetwork):
 
     def judge(self, number: int, size: int) -> None:
         """Deny a batch."""
-        denied = DenialVerdict("AccessDeniedException", None)
-        self.handlers[0].on_channel_message(encode(VerdictBatch(number, (), (denied,) * size)))
+        denied = RequestDenial("AccessDeniedException", None)
+        self.handlers[0].on_channel_message(encode(AuthenticationResultBatch(number, (), (denied,) * size)))
 
 
 class Deserted(UnixNetwork):
@@ -127,8 +127,8 @@ def test_a_batch_leaves_as_soon_as_it_is_worth_it() -> None:
             assert {type(one) for one in await asyncio.gather(*answers, return_exceptions=True)} == {ServiceError}
             return wire.batches[before:]
 
-        many = [client.authenticate(REQUEST) for _ in range(2 * PIPELINE_THRESHOLD_REQUESTS + MAX_BATCH_REQUESTS + 1)]
-        assert wire.batches == [PIPELINE_THRESHOLD_REQUESTS, PIPELINE_THRESHOLD_REQUESTS]
+        many = [client.authenticate(REQUEST) for _ in range(2 * MIN_REQUESTS_FOR_SECOND_BATCH + MAX_BATCH_REQUESTS + 1)]
+        assert wire.batches == [MIN_REQUESTS_FOR_SECOND_BATCH, MIN_REQUESTS_FOR_SECOND_BATCH]
         assert await answered(many) == [MAX_BATCH_REQUESTS, 1]
         assert await answered([client.authenticate(REQUEST)]) == [1]
 
@@ -186,13 +186,13 @@ def test_a_second_batch_leaves_when_enough_requests_wait_for_the_first() -> None
         network = OneWire()
         client = await _connected(network)
         answers = []
-        for number in range(1 + 2 * PIPELINE_THRESHOLD_REQUESTS):
+        for number in range(1 + 2 * MIN_REQUESTS_FOR_SECOND_BATCH):
             answers.append(client.authenticate(REQUEST))
             await asyncio.sleep(0.001)
             assert network.wire.batches == (
-                [1] if number < PIPELINE_THRESHOLD_REQUESTS else [1, PIPELINE_THRESHOLD_REQUESTS]
+                [1] if number < MIN_REQUESTS_FOR_SECOND_BATCH else [1, MIN_REQUESTS_FOR_SECOND_BATCH]
             )
-        for number, size in enumerate((1, PIPELINE_THRESHOLD_REQUESTS, PIPELINE_THRESHOLD_REQUESTS), 1):
+        for number, size in enumerate((1, MIN_REQUESTS_FOR_SECOND_BATCH, MIN_REQUESTS_FOR_SECOND_BATCH), 1):
             network.judge(number, size)
         assert {type(one) for one in await asyncio.gather(*answers, return_exceptions=True)} == {ServiceError}
         assert not network.wire.is_closed
@@ -284,9 +284,13 @@ class Judge(ChannelHandler):
         """Judge a batch."""
         decoded = decode_message_to_authentication_service(message)
         if isinstance(decoded, AuthenticationBatch) and self.channel is not None:
-            verdict = DenialVerdict(self.service.name, None) if any(self.service.vouchers) else UNAVAILABLE_VERDICT
+            verdict = (
+                RequestDenial(self.service.name, None) if any(self.service.vouchers) else MODULES_UNREACHABLE_ERROR
+            )
             self.channel.send(
-                encode(VerdictBatch(decoded.number, self.service.vouchers, (verdict,) * len(decoded.requests)))
+                encode(
+                    AuthenticationResultBatch(decoded.number, self.service.vouchers, (verdict,) * len(decoded.requests))
+                )
             )
 
     def on_channel_close(self) -> None:
@@ -387,7 +391,7 @@ def test_another_service_takes_over_from_one_without_a_session() -> None:
         assert await on.asked() == "near"
         on.near.vouchers = on.far.vouchers = (b"",)
         await asyncio.sleep(1.5)
-        assert await on.asked() == UNAVAILABLE_VERDICT.code
+        assert await on.asked() == MODULES_UNREACHABLE_ERROR.code
 
     with_two_services(story)
 

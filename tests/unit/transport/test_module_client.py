@@ -32,7 +32,7 @@ def test_a_call_waits_for_the_connection_and_is_answered() -> None:
         client = calls_only(world)
         assert client.greeting is None
         with pytest.raises(FormatError, match="sessions only"):
-            await client.control(Identify())
+            await client.send_admin_request(Identify())
         assert client.greeting is not None
         assert client.greeting.module == world.domain.members[0].id
 
@@ -48,7 +48,7 @@ def test_a_call_is_given_up_at_its_deadline() -> None:
             world.processes[0].pause()
             begun = world.loop.time()
             with pytest.raises(PeerUnavailable):
-                await client.control(Identify())
+                await client.send_admin_request(Identify())
             assert world.loop.time() - begun <= CALL_TIMEOUT_SECONDS + 0.01
 
     run_pool_scenario(story)
@@ -61,7 +61,7 @@ def test_a_call_whose_connection_ends_is_not_made_again() -> None:
         client = calls_only(world)
         await asyncio.sleep(0.5)
         world.processes[0].pause()
-        call = asyncio.ensure_future(client.control(Negotiate(b"hello")))
+        call = asyncio.ensure_future(client.send_admin_request(Negotiate(b"hello")))
         await asyncio.sleep(0.1)
         world.processes[0].kill()
         with pytest.raises(PeerUnavailable, match="closed"):

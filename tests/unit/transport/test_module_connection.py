@@ -85,7 +85,7 @@ def test_the_end_is_told_once() -> None:
         connection.on_channel_close()
         connection.on_channel_message(b"\x00anything")
         assert ear.ends == 1
-        assert [connection.is_live, connection.is_idle, connection.is_attached] == [False, False, False]
+        assert [connection.is_live, connection.is_idle, connection.has_session] == [False, False, False]
 
     simulate(story)
 

@@ -25,11 +25,11 @@ from keystead.identifiers import DomainKeyId
 from keystead.primitives.digest import sha256
 from keystead.transport.modules.module_pool import (
     FRAME_TIMEOUT_SECONDS,
-    INITIAL_SLOW_MODULE_PENALTY_SECONDS,
     MAX_BATCHING_DELAY_SECONDS,
     MAX_FRAME_CONTENT_BYTES,
     MAX_WORK_ITEM_ATTEMPTS,
-    PIPELINE_THRESHOLD_ITEMS,
+    MIN_QUEUED_REQUESTS_FOR_SECOND_BATCH,
+    MIN_SECONDS_TO_AVOID_SLOW_MODULE,
     REMOTE_PROBE_INTERVAL_SECONDS,
     SLOW_RESPONSE_THRESHOLD_SECONDS,
     WORK_ITEM_TIMEOUT_SECONDS,
@@ -57,7 +57,11 @@ def test_an_item_is_answered_with_its_own_outcome() -> None:
 
 @pytest.mark.parametrize(
     ("together", "frames"),
-    [(PIPELINE_THRESHOLD_ITEMS - 1, 1), (PIPELINE_THRESHOLD_ITEMS, 1), (PIPELINE_THRESHOLD_ITEMS + 1, 2)],
+    [
+        (MIN_QUEUED_REQUESTS_FOR_SECOND_BATCH - 1, 1),
+        (MIN_QUEUED_REQUESTS_FOR_SECOND_BATCH, 1),
+        (MIN_QUEUED_REQUESTS_FOR_SECOND_BATCH + 1, 2),
+    ],
 )
 def test_what_is_submitted_together_travels_together(together: int, frames: int) -> None:
     """Items of one loop turn share a frame; but it leaves as soon as it is worth it, and the rest follows it."""
@@ -104,7 +108,10 @@ def test_one_module_is_asked_while_it_can_do_it_all() -> None:
     assert len({run_pool_scenario(story, seed) for seed in range(8)}) > 1
 
 
-@pytest.mark.parametrize(("waiting", "round_trips"), [(PIPELINE_THRESHOLD_ITEMS - 1, 2), (PIPELINE_THRESHOLD_ITEMS, 1)])
+@pytest.mark.parametrize(
+    ("waiting", "round_trips"),
+    [(MIN_QUEUED_REQUESTS_FOR_SECOND_BATCH - 1, 2), (MIN_QUEUED_REQUESTS_FOR_SECOND_BATCH, 1)],
+)
 def test_a_module_has_its_next_frame_before_it_has_answered_if_enough_items_wait(
     waiting: int, round_trips: int
 ) -> None:
@@ -134,7 +141,10 @@ def test_a_module_that_is_late_gets_no_second_frame() -> None:
         await asyncio.sleep(2 * MAX_BATCHING_DELAY_SECONDS)
         async with asyncio.timeout(FRAME_TIMEOUT_SECONDS / 4):
             await asyncio.gather(
-                *[world.pool.submit(make_item(str(number)), VOUCHER) for number in range(PIPELINE_THRESHOLD_ITEMS)]
+                *[
+                    world.pool.submit(make_item(str(number)), VOUCHER)
+                    for number in range(MIN_QUEUED_REQUESTS_FOR_SECOND_BATCH)
+                ]
             )
         assert not late.done()
 
@@ -149,7 +159,7 @@ def test_frames_and_their_queue_are_measured() -> None:
         asked = [world.pool.submit(make_item("first"), VOUCHER)]
         await asyncio.sleep(0.0005)
         asked += [world.pool.submit(make_item(str(number)), VOUCHER) for number in range(3)]
-        world.pool.announce([b"head"])
+        world.pool.broadcast_committed_metadata([b"head"])
         assert measured(world)["keystead_queue_items"].value == 3
         await asyncio.gather(*asked)
         found = measured(world)
@@ -247,10 +257,14 @@ def test_a_lost_module_loses_no_item(end: str) -> None:
         await world.pool.submit(make_item("who"), VOUCHER)
         (preferred,) = [number for number, module in world.modules.items() if module.frames]
         begun = world.loop.time()
-        asked = [world.pool.submit(make_item(str(number)), VOUCHER) for number in range(PIPELINE_THRESHOLD_ITEMS)]
+        asked = [
+            world.pool.submit(make_item(str(number)), VOUCHER) for number in range(MIN_QUEUED_REQUESTS_FOR_SECOND_BATCH)
+        ]
         getattr(world.processes[preferred], end)()
         answers = await asyncio.gather(*asked)
-        assert [answer.body for answer in answers] == [b"%d" % number for number in range(PIPELINE_THRESHOLD_ITEMS)]
+        assert [answer.body for answer in answers] == [
+            b"%d" % number for number in range(MIN_QUEUED_REQUESTS_FOR_SECOND_BATCH)
+        ]
         assert world.loop.time() - begun < FRAME_TIMEOUT_SECONDS + 0.5
         assert [module.frames for module in world.modules.values()].count(1) == 2
 
@@ -500,7 +514,7 @@ def test_a_fleet_that_reached_no_module_yet_says_so() -> None:
         with pytest.raises(PeerUnavailable, match="no session with a security module"):
             pool.session  # noqa: B018 - it raises
         with pytest.raises(PeerUnavailable, match="no module is connected"):
-            await pool.control(Identify())
+            await pool.send_admin_request(Identify())
 
     simulate(story, 1)
 
@@ -653,9 +667,7 @@ def test_a_module_that_was_slow_is_used_last_for_a_while(silence: float) -> None
                 await submit_alone(world, 1)
                 await asyncio.sleep(0.1)
             pauses.append(
-                round(
-                    (world.loop.time() - begun - SLOW_RESPONSE_THRESHOLD_SECONDS) / INITIAL_SLOW_MODULE_PENALTY_SECONDS
-                )
+                round((world.loop.time() - begun - SLOW_RESPONSE_THRESHOLD_SECONDS) / MIN_SECONDS_TO_AVOID_SLOW_MODULE)
             )
         assert pauses == [1, 2, 4]
 
@@ -726,7 +738,7 @@ def test_written_records_do_not_wait_for_other_hosts() -> None:
 
     async def story(world: PoolWorld) -> None:
         world.lose_host()
-        world.pool.announce([b"head"])
+        world.pool.broadcast_committed_metadata([b"head"])
         begun = world.loop.time()
         await submit_alone(world, 1)
         assert world.loop.time() - begun < MAX_BATCHING_DELAY_SECONDS

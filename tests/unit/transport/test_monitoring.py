@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from keystead.core.metrics import PROCESS_READY, Sample
+from keystead.core.metrics import PROCESS_READY_METRIC, Sample
 from keystead.core.ports import Buffer, Channel, ChannelHandler
 from keystead.core.protocols.monitoring import MonitoringReport
 from keystead.errors import PeerUnavailable
@@ -17,7 +17,8 @@ from tests.simulators.network import SimNetwork
 from tests.simulators.simulated_host import SimProcess
 
 REPORT = MonitoringReport(
-    "no module answers", (PROCESS_READY.sample(0), Sample("keystead_requests_total", ("Encrypt", "success"), 3.0))
+    "no module answers",
+    (PROCESS_READY_METRIC.sample(0), Sample("keystead_requests_total", ("Encrypt", "success"), 3.0)),
 )
 
 

@@ -29,7 +29,7 @@ def test_each_kind_of_metric_has_its_lines() -> None:
         durations.add(seconds)
     samples = (
         metrics.FRONT_END_REQUESTS_METRIC.sample(4, "Encrypt", "success"),
-        *durations.collect_samples(metrics.REQUEST_DURATION, "Encrypt"),
+        *durations.collect_samples(metrics.REQUEST_DURATION_METRIC, "Encrypt"),
         Sample(metrics.QUEUE_WAIT_METRIC.name, ("modules", "eu-west-1"), 0.5, (7,)),
     )
     lines = page({"": MonitoringReport("", samples)})
@@ -68,7 +68,7 @@ def test_processes_of_a_host_are_told_apart() -> None:
         Sample("keystead_secrets", (), 1.0),
         Sample(metrics.FRONT_END_REQUESTS_METRIC.name, ("Encrypt",), 1.0),
         Sample(metrics.FRONT_END_REQUESTS_METRIC.name, ("Encrypt", "success"), 1.0, (1,)),
-        Sample(metrics.REQUEST_DURATION.name, ("Encrypt",), 1.0, (1, 2)),
+        Sample(metrics.REQUEST_DURATION_METRIC.name, ("Encrypt",), 1.0, (1, 2)),
     ],
 )
 def test_what_the_catalogue_does_not_have_is_left_out(sample: Sample) -> None:

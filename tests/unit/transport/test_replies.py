@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from keystead.errors import PeerUnavailable
-from keystead.transport.replies import PendingReply, ensure_task, run_without_task
+from keystead.transport.replies import PendingReply, ensure_task, run_coroutine_inline
 
 
 def test_whoever_settles_a_reply_resumes_who_waits_for_it():
@@ -17,7 +17,7 @@ def test_whoever_settles_a_reply_resumes_who_waits_for_it():
         seen.append(await reply)
 
     async def main():
-        run_without_task(waiting())
+        run_coroutine_inline(waiting())
         assert seen == ["asked"]
         reply.resolve("answer")
         assert seen == ["asked", "answer"]
@@ -37,7 +37,7 @@ def test_an_error_is_raised_where_the_reply_is_awaited():
             await reply
         seen.append("raised")
 
-    run_without_task(waiting())
+    run_coroutine_inline(waiting())
     assert seen == ["raised"]
 
 
@@ -58,7 +58,7 @@ def test_a_coroutine_goes_on_as_a_task_when_it_awaits_anything_else():
     async def main():
         loop = asyncio.get_running_loop()
         failing, finished = loop.create_future(), loop.create_future()
-        run_without_task(waiting(failing, finished))
+        run_coroutine_inline(waiting(failing, finished))
         first.resolve(1)
         failing.set_exception(PeerUnavailable("away"))
         loop.call_later(0.001, second.resolve, 2)
@@ -82,8 +82,8 @@ def test_replies_serve_requests_that_answer_one_another():
         seen.append(await second)
 
     async def main():
-        run_without_task(one())
-        run_without_task(other())
+        run_coroutine_inline(one())
+        run_coroutine_inline(other())
         first.resolve(None)
         assert seen == ["from one"]
         await asyncio.sleep(0)

@@ -25,7 +25,7 @@ for number in range(1, 5):
 else:
     number = 0
 if number:
-    allowed = sum(counts.try_consume(("account", "region", "quota"), 10.0, 1000) for _ in range(1000))
+    allowed = sum(counts.try_consume_quota(("account", "region", "quota"), 10.0, 1000) for _ in range(1000))
     os.write(1, b"%d\\n" % allowed)
     os._exit(0)
 for _ in range(4):
@@ -46,20 +46,20 @@ def test_quotas_and_accounts_are_apart() -> None:
     counts = SharedRequestCounts()
     others = [(AccountId(f"{number:012}"), *COUNTED[1:]) for number in range(1, 200)]
     for counted in (COUNTED, *others):
-        assert [counts.try_consume(counted, 5.0, 1) for _ in range(2)] == [True, False]
-        assert counts.try_consume(counted, 5.0, inf)
-        assert counts.try_consume(counted, 7.0, 1)
+        assert [counts.try_consume_quota(counted, 5.0, 1) for _ in range(2)] == [True, False]
+        assert counts.try_consume_quota(counted, 5.0, inf)
+        assert counts.try_consume_quota(counted, 7.0, 1)
 
 
 def test_a_process_that_is_killed_while_it_counts_holds_up_nobody(monkeypatch: pytest.MonkeyPatch) -> None:
     """The kernel releases its lock, and earlier requests still count."""
     counts = SharedRequestCounts()
-    assert counts.try_consume(COUNTED, 1.0, 1)
+    assert counts.try_consume_quota(COUNTED, 1.0, 1)
     with monkeypatch.context() as patched:
         patched.setattr(request_counts, "spend_quota", lambda *_: signal.raise_signal(signal.SIGKILL))
-        _, status = os.waitpid(in_child(lambda: counts.try_consume(COUNTED, 1.0, 1)), 0)
+        _, status = os.waitpid(in_child(lambda: counts.try_consume_quota(COUNTED, 1.0, 1)), 0)
     assert os.waitstatus_to_exitcode(status) == -signal.SIGKILL
-    assert not counts.try_consume(COUNTED, 1.0, 1)
+    assert not counts.try_consume_quota(COUNTED, 1.0, 1)
 
 
 def in_child(act: Callable[[], object]) -> int:

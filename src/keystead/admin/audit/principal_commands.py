@@ -29,7 +29,7 @@ def get_current_trail_name(data: Path) -> str:
 
 def _load_service_identity(data: Path) -> OperatorIdentity:
     """Load the authentication service's signing identity; raises OperatorError if its key is missing."""
-    return load_operator_identity(str(data / service_names.locate_operator_key(service_names.AUTHENTICATION)))
+    return load_operator_identity(str(data / service_names.locate_operator_key(service_names.AUTHENTICATION_SERVICE)))
 
 
 @contextmanager
@@ -39,7 +39,7 @@ def open_audit_trail_for_command(data: Path, command: str) -> Iterator[tuple[Ide
     Raises OperatorError if the key that signs the trail is missing.
     """
     with open_identity_trail(
-        data / service_names.AUTHENTICATION, _load_service_identity(data).key, data / DOMAIN_DIRECTORY
+        data / service_names.AUTHENTICATION_SERVICE, _load_service_identity(data).key, data / DOMAIN_DIRECTORY
     ) as trail:
         yield (
             trail,

@@ -109,7 +109,7 @@ class StoredTrail:
         too.
         """
         parts = sorted({**_list_audit_files(self.directory), **self._archived}.items())
-        first_later_index = bisect_left(parts, 1, key=lambda part: not _file_starts_before(since, part[1]))
+        first_later_index = bisect_left(parts, 1, key=lambda part: not _has_records_older_than(since, part[1]))
         return parts[max(first_later_index - 1, 0) :]
 
     def _read_file_entries(self, read: ReadAuditFile, *, is_newest: bool) -> Iterator[AuditEntry]:
@@ -140,7 +140,7 @@ def _read_file(path: Path, size: int) -> bytes:
         return file.read(size)
 
 
-def _file_starts_before(time_ms: int, read: ReadAuditFile) -> bool:
+def _has_records_older_than(time_ms: int, read: ReadAuditFile) -> bool:
     """Return whether the first record of an audit file is older than ``time_ms``.
 
     If it is, all earlier files can be skipped in a search for records from that time on.
@@ -206,7 +206,7 @@ def _continues_archived_trail(archive: Archive, trail: str, parts: AuditFiles) -
         beginning = parts[first](-1)
         if trail.startswith(derive_writer_id(read_header(beginning)).hex()):
             common = archive.list_audit_file_numbers(trail, first - 1)
-            return bool(common) and archiving.continues_archived_file(
+            return bool(common) and archiving.is_last_or_next_file_in_archive(
                 beginning, archiving.verify_audit_file(archive.read(trail, common[0]))
             )
     return False
@@ -245,13 +245,13 @@ def find_local_trails(data: Path) -> dict[str, Path]:
 
 def _find_identity_trails(data: Path) -> dict[str, Path]:
     """Return the authentication service's trail directories, one for each operator key that it has had."""
-    directory = data / service_names.AUTHENTICATION
+    directory = data / service_names.AUTHENTICATION_SERVICE
     if not directory.is_dir():
         return {}
     current = get_current_trail_name(data)
     former = {path.name for path in directory.glob(f"{schema.IAM_AUDIT_TRAIL_DIRECTORY_PREFIX}*")} - {current}
-    return {service_names.AUTHENTICATION: directory / current} | {
-        f"{service_names.AUTHENTICATION}/{name}": directory / name for name in sorted(former)
+    return {service_names.AUTHENTICATION_SERVICE: directory / current} | {
+        f"{service_names.AUTHENTICATION_SERVICE}/{name}": directory / name for name in sorted(former)
     }
 
 
@@ -431,7 +431,7 @@ def _read_trail_checkpoints(data: Path) -> Collection[AuditTrailPosition]:
     The identity store records these positions whenever it changes. An audit trail that ends before its position has
     been truncated.
     """
-    if not (data / service_names.AUTHENTICATION).is_dir():
+    if not (data / service_names.AUTHENTICATION_SERVICE).is_dir():
         return ()
     from keystead.admin.iam.principals import read_audit_trail_positions  # noqa: PLC0415  # most commands do not need the identity store
 
@@ -487,7 +487,7 @@ def _find_allowed_signers(states: Sequence[DomainState], name: str) -> Collectio
     services: set[Author] = {
         party.id for state in states for party in state.operators if Permission.VOUCH in party.permissions
     }
-    if name.startswith(service_names.AUTHENTICATION):
+    if name.startswith(service_names.AUTHENTICATION_SERVICE):
         return services
     members = [member for state in states for member in state.members]
     return {party.id for party in members if party.name == name} or services.union([party.id for party in members])
@@ -502,7 +502,8 @@ def _format_summary(report: TrailReport) -> Iterator[str]:
         f"{report.trail}: {_format_number_range('part', report.first_part, report.last_part)}, {uses}, "
         f"signed up to {report.signed}"
     )
-    yield f"  {'operator' if report.trail.startswith(service_names.AUTHENTICATION) else 'module'} {report.module}"
+    signer = "operator" if report.trail.startswith(service_names.AUTHENTICATION_SERVICE) else "module"
+    yield f"  {signer} {report.module}"
     yield f"  head   {report.head}"
     if report.first_part > 1:
         yield f"  before {_format_number_range('part', 1, report.first_part - 1)}, which must be in an archive"

@@ -7,7 +7,7 @@ import msgspec
 
 from keystead.admin.audit.trails import AuditFilterOptions, find_trails, parse_filter, require_intact_trails
 from keystead.admin.output.formatting import create_console, create_table, format_csv_line, format_time
-from keystead.core.audit.usage import UsageCounts, UsageGroup, count_usage
+from keystead.core.audit.usage import KeyUsageDimensions, UsageCounts, count_usage
 from keystead.errors import UsageError
 from keystead.host import system, terminal
 
@@ -26,7 +26,7 @@ class UsageReport(msgspec.Struct, frozen=True):
     failed: int
 
 
-def show_usage(
+def show_request_counts(
     data: Path, directories: tuple[Path, ...], archive: str, options: AuditFilterOptions, *, as_csv: bool, as_json: bool
 ) -> int:
     """Print the counts of the matching requests, oldest first; raises OperatorError."""
@@ -52,9 +52,9 @@ def show_usage(
     return terminal.ExitStatus.DONE
 
 
-def _get_group_key(item: tuple[UsageGroup, UsageCounts]) -> UsageGroup:
+def _get_group_key(item: tuple[KeyUsageDimensions, UsageCounts]) -> KeyUsageDimensions:
     return item[0]
 
 
-def _build_report(group: UsageGroup, counts: UsageCounts) -> UsageReport:
+def _build_report(group: KeyUsageDimensions, counts: UsageCounts) -> UsageReport:
     return UsageReport(format_time(group.hour), *msgspec.structs.astuple(group)[1:], *msgspec.structs.astuple(counts))

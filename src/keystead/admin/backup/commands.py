@@ -35,7 +35,7 @@ from keystead.host.terminal import ExitStatus, print_json, print_lines, print_me
 from keystead.persistence.engine import is_postgresql_url, open_database_context
 from keystead.persistence.journal import SqlJournal
 from keystead.persistence.journal_pending import has_journal
-from keystead.persistence.schema import SqlFormatLevelRepository
+from keystead.persistence.schema import SqlDataFormatLevelRepository
 from keystead.persistence.sqlite import connect_to_read, merge_wal, require_unmodified_schema
 from keystead.services.coordinator.continuous_backup import state_files
 
@@ -67,7 +67,11 @@ _OBJECT_BACKUP_DOCS_HINT: Final = "see docs/how-to/store-objects.md"
 _CONTINUOUS_BACKUP_OFF_WARNING: Final = (
     "continuous backup is off on the restored host: enable it again once the host is running"
 )
-_REQUIRED_SERVICES: Final = (service_names.COORDINATOR, service_names.AUTHENTICATION, service_names.CRYPTOGRAPHY)
+_REQUIRED_SERVICES: Final = (
+    service_names.COORDINATOR_SERVICE,
+    service_names.AUTHENTICATION_SERVICE,
+    service_names.FRONT_END_SERVICE,
+)
 _MISSING_SERVICES_WARNING = (
     "the backup is not enough to start Keystead: the files of these services are not in this directory: {roles}. "
     "Keep copies of them: see docs/how-to/kubernetes.md"
@@ -111,10 +115,10 @@ def preview_restore(
     """
     work_directory = next(parent for parent in data.absolute().parents if parent.is_dir())
     with _unpack_and_verify(archive, work_directory) as (copy, summary):
-        return _apply_changes_and_find_losses(copy, summary, against, source)
+        return _compute_restore_outcome(copy, summary, against, source)
 
 
-def _apply_changes_and_find_losses(
+def _compute_restore_outcome(
     copy: Path, summary: BackupSummary, against: Path | None, source: ReplayOptions | None
 ) -> BackupSummary:
     """Apply later changes to an unpacked backup, and determine what a restore would lose; raises OperatorError."""
@@ -143,7 +147,7 @@ def restore_to_directory(
         with _unpack_and_verify(archive, trusted_parent) as (restored, unpacked):
             summary = unpacked
             if source is not None:
-                summary = _apply_changes_and_find_losses(restored, unpacked, against, source)
+                summary = _compute_restore_outcome(restored, unpacked, against, source)
             elif against is not None:
                 find_data_lost_by_restore(summary.manifest, against)
             _start_journal_epoch(restored / SQLITE_FILE)
@@ -166,7 +170,8 @@ def _start_journal_epoch(repository: Path) -> None:
         async with open_database_context(str(repository)) as database:
             if (
                 await has_journal(database)
-                and await SqlFormatLevelRepository(database).read_level() >= journal.MIN_FORMAT_LEVEL
+                and await SqlDataFormatLevelRepository(database).read_data_format_level()
+                >= journal.MIN_FORMAT_LEVEL_FOR_JOURNAL
             ):
                 await SqlJournal(database).start_epoch(HostClock().now())
 
@@ -319,7 +324,10 @@ def restore_backup(archive: Path, data: Path, against: Path | None, *, dry_run: 
         print_message(
             f"stored objects are not in a backup: copy the directory {stored}, if it exists; {_OBJECT_BACKUP_DOCS_HINT}"
         )
-        if any(PurePosixPath(file.path).name == state_files.RESTORE_START_FILE for file in summary.manifest.files):
+        if any(
+            PurePosixPath(file.path).name == state_files.STARTING_POINT_FOR_RESTORE_FILE
+            for file in summary.manifest.files
+        ):
             print_message(f"{_CONTINUOUS_BACKUP_OFF_WARNING}. To restore later changes too, use --changes-from")
         print_message(f"restored; next: {format_start_command(data)}")
     return ExitStatus.DONE

@@ -22,7 +22,7 @@ from keystead.host.config.toml_io import load
 from keystead.host.data_directory import DOMAIN_DIRECTORY, DataDirectory, locate_repository
 from keystead.host.system import HostClock, HostDisk
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
-from keystead.persistence.domain_directory import read_format_level
+from keystead.persistence.domain_directory import read_data_format_level
 from keystead.persistence.engine import is_postgresql_url
 from keystead.primitives.randomness import SystemRandomness
 from keystead.services.coordinator.continuous_backup import state_files
@@ -97,8 +97,8 @@ def enable_continuous_backup(data: Path, target: str, s3_settings: Path | None, 
     Raises OperatorError.
     """
     _require_installation(data)
-    has_units = continuous_units.require_supported_layout(data)
-    if read_format_level(HostDisk(data / DOMAIN_DIRECTORY)) < journal.MIN_FORMAT_LEVEL:
+    has_units = continuous_units.require_systemd_or_keystead_up(data)
+    if read_data_format_level(HostDisk(data / DOMAIN_DIRECTORY)) < journal.MIN_FORMAT_LEVEL_FOR_JOURNAL:
         raise ForbiddenError(
             "continuous backup is unavailable until the upgrade is finished",
             format_command("upgrade", "finish", data=data),
@@ -113,7 +113,7 @@ def enable_continuous_backup(data: Path, target: str, s3_settings: Path | None, 
         target=_resolve_directory(Path(target), data, has_units=has_units) if is_directory else target,
         s3=read_s3_settings(s3_settings),
         written=HostClock().now(),
-        register_copies=str(continuous_units.ENCRYPTED_STORE_COPIES_DIRECTORY) if has_copies else None,
+        register_copies=str(continuous_units.DIRECTORY_FOR_COPIED_FILES) if has_copies else None,
     )
     stream_id = derive_stream_id(settings.stream_key)
     store = open_segment_store(settings.target, settings.s3, settings.stream_key)
@@ -142,8 +142,8 @@ def enable_continuous_backup(data: Path, target: str, s3_settings: Path | None, 
 def disable_continuous_backup(data: Path, *, as_json: bool) -> int:
     """Stop uploading changes, and delete the backup's encryption key and credentials. The target is not changed."""
     _require_installation(data)
-    has_units = continuous_units.require_supported_layout(data)
-    with open_directories.open_or_create_directory(data / service_names.COORDINATOR) as directory_fd:
+    has_units = continuous_units.require_systemd_or_keystead_up(data)
+    with open_directories.open_or_create_directory(data / service_names.COORDINATOR_SERVICE) as directory_fd:
         open_directories.remove_files(directory_fd, state_files.HOST_ONLY_FILES)
     if has_units:
         continuous_units.uninstall_units()
@@ -152,7 +152,7 @@ def disable_continuous_backup(data: Path, *, as_json: bool) -> int:
 
 
 def _require_installation(data: Path) -> None:
-    if not (data / service_names.COORDINATOR).is_dir() or DataDirectory(data).read_installation() is None:
+    if not (data / service_names.COORDINATOR_SERVICE).is_dir() or DataDirectory(data).read_installation() is None:
         raise NotFoundError(f"there is no Keystead installation in {data}", "specify the data directory with --data")
 
 
@@ -175,7 +175,7 @@ def _resolve_directory(target: Path, data: Path, *, has_units: bool) -> str:
 
 def _create_host_backup_directory(target: Path, stream_id: str, data: Path) -> None:
     """Create the directory for this host's continuous backup files, owned by the coordinator's Unix user."""
-    owner = (data / service_names.COORDINATOR).stat().st_uid
+    owner = (data / service_names.COORDINATOR_SERVICE).stat().st_uid
     with (
         open_directories.open_or_create_directory(target) as parent,
         open_directories.open_or_create_directory(stream_id, parent) as directory_fd,

@@ -8,7 +8,7 @@ from typing import Final, TypeVar
 
 import msgspec
 
-from keystead.core.backup_segments import JOURNAL_START_CHECKPOINT, NO_SEGMENT_REFERENCE, derive_stream_id
+from keystead.core.backup_segments import EMPTY_JOURNAL_CHECKPOINT, NULL_SEGMENT_REFERENCE, derive_stream_id
 from keystead.core.domain.state import DomainState
 from keystead.core.journal import Checkpoint
 from keystead.errors import FormatError
@@ -41,14 +41,16 @@ _MAX_FREE_PAGE_RATIO: Final = 0.1
 def read_state_file(data: Path, name: str, kind: type[T]) -> T | None:
     """Decode a file in the coordinator's directory; return None if it is missing or corrupt. Raises OSError."""
     try:
-        return state_files.decode_state_file(name, read_regular_file(data / service_names.COORDINATOR / name), kind)
+        return state_files.decode_state_file(
+            name, read_regular_file(data / service_names.COORDINATOR_SERVICE / name), kind
+        )
     except (FileNotFoundError, FormatError):
         return None
 
 
 def write_state_file(data: Path, name: str, content: object) -> None:
     """Replace a file in the coordinator's directory, which may belong to another user; raises OSError."""
-    with open_directories.open_or_create_directory(data / service_names.COORDINATOR) as directory_fd:
+    with open_directories.open_or_create_directory(data / service_names.COORDINATOR_SERVICE) as directory_fd:
         open_directories.write_owner_only_file(directory_fd, name, msgspec.json.encode(content))
 
 
@@ -63,7 +65,7 @@ def read_replay_starting_point(data: Path) -> RestoreStartingPoint | None:
         return None
     progress = read_state_file(data, state_files.PROGRESS_FILE, BackupProgress)
     if progress is None or progress.stream_id != derive_stream_id(settings.stream_key):
-        return RestoreStartingPoint(settings.stream_key, NO_SEGMENT_REFERENCE)
+        return RestoreStartingPoint(settings.stream_key, NULL_SEGMENT_REFERENCE)
     return RestoreStartingPoint(settings.stream_key, progress.segment)
 
 
@@ -72,7 +74,7 @@ def store_replay_starting_point(copy: Path, start: RestoreStartingPoint | None) 
 
     This replaces any such record that an earlier restore left in the directory.
     """
-    path = copy / service_names.COORDINATOR / state_files.RESTORE_START_FILE
+    path = copy / service_names.COORDINATOR_SERVICE / state_files.STARTING_POINT_FOR_RESTORE_FILE
     path.unlink(missing_ok=True)
     if start is not None:
         path.parent.mkdir(exist_ok=True)
@@ -107,8 +109,8 @@ def build_full_backup_record(
     return FullBackupRecord(
         stream_id=derive_stream_id(start.stream_key),
         taken=taken,
-        checkpoint=JOURNAL_START_CHECKPOINT if newest is None else Checkpoint(*newest),
-        domain_parts=state_files.list_key_module_and_operator_ids(state),
+        checkpoint=EMPTY_JOURNAL_CHECKPOINT if newest is None else Checkpoint(*newest),
+        domain_parts=state_files.list_ids_in_domain_state(state),
         register_keys=state_files.list_store_key_ids(dict(_read_encrypted_store_files(copy))),
     )
 

@@ -28,14 +28,14 @@ class ContinuousBackupReport(msgspec.Struct, frozen=True):
 def summarize_continuous_backup(coordinator: MonitoringReport | None) -> ContinuousBackupReport | None:
     """Return the state of the continuous backup; None if it is off or the coordinator does not respond."""
     values = {} if coordinator is None else {sample.metric: sample.value for sample in coordinator.samples}
-    lag_seconds = values.get(metrics.CONTINUOUS_BACKUP_LAG.name)
+    lag_seconds = values.get(metrics.CONTINUOUS_BACKUP_LAG_METRIC.name)
     if lag_seconds is None:
         return None
     return ContinuousBackupReport(
         lag_seconds=lag_seconds,
-        failing=bool(values.get(metrics.CONTINUOUS_BACKUP_FAILING.name)) or lag_seconds > MAX_LAG_SECONDS,
+        failing=bool(values.get(metrics.CONTINUOUS_BACKUP_FAILING_METRIC.name)) or lag_seconds > MAX_LAG_SECONDS,
         needs_full_backup=bool(values.get(metrics.FULL_BACKUP_NEEDED_METRIC.name)),
-        host_rolled_back=bool(values.get(metrics.HOST_OLDER_THAN_BACKUP_METRIC.name)),
+        host_rolled_back=bool(values.get(metrics.HOST_ROLLBACK_DETECTED_METRIC.name)),
     )
 
 

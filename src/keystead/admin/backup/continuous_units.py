@@ -13,15 +13,15 @@ from keystead.host.config import production
 from keystead.persistence.sealed_file import format_sealed_file_name
 from keystead.services.coordinator.continuous_backup.host_files import SERVICE_BY_ENCRYPTED_STORE
 
-ENCRYPTED_STORE_COPIES_DIRECTORY: Final = production.RUNTIME_DIRECTORY / "register-copies"
+DIRECTORY_FOR_COPIED_FILES: Final = production.RUNTIME_DIRECTORY / "register-copies"
 """Where systemd puts copies of the encrypted identity store and key store registry for the coordinator."""
 _COORDINATOR_UNIT: Final = "keystead-coordinator.service"
 _DROP_IN_FILE: Final = systemd_units.UNIT_DIRECTORY / f"{_COORDINATOR_UNIT}.d" / "continuous-backup.conf"
 _SANDBOX_HIDDEN_DIRECTORIES: Final = ("/home", "/root", "/run/user", "/tmp", "/var/tmp", "/dev")  # noqa: S108 - only compared
 _GENERATED_FILE_COMMENT: Final = "# Written by keystead backup continuous.\n"
 _NETWORK_ACCESS_DIRECTIVES: Final = "PrivateNetwork=no\nRestrictAddressFamilies=AF_INET AF_INET6\n"
-_COORDINATOR_GROUP_DIRECTIVE: Final = "SupplementaryGroups=keystead-coordinator\n"
-_STORE_COPY_SYSTEMD_UNIT_TEMPLATE: Final = """\
+_SUPPLEMENTARY_GROUPS_LINE: Final = "SupplementaryGroups=keystead-coordinator\n"
+_FILE_COPYING_SERVICE_TEMPLATE: Final = """\
 # The coordinator cannot read this service's directory, which also contains the key to the copied file.
 [Unit]
 Description=Keystead copy of {file} for the continuous backup
@@ -58,7 +58,7 @@ WantedBy=keystead-{role}.service keystead-coordinator.service
 """
 
 
-def require_supported_layout(data: Path) -> bool:
+def require_systemd_or_keystead_up(data: Path) -> bool:
     """Return True if systemd runs the services and False if ``keystead up`` does; else raise ForbiddenError."""
     if production.find_configuration_directory(data) is None:
         return False
@@ -90,39 +90,39 @@ def install_units(directory: Path | None, *, has_copies: bool) -> None:
     """
     # The dash lets the coordinator start while the directory is missing.
     access = _NETWORK_ACCESS_DIRECTIVES if directory is None else f"ReadWritePaths={_quote_for_unit(f'-{directory}')}\n"
-    drop_in = f"{_GENERATED_FILE_COMMENT}[Service]\n{access}{_COORDINATOR_GROUP_DIRECTIVE if has_copies else ''}"
+    drop_in = f"{_GENERATED_FILE_COMMENT}[Service]\n{access}{_SUPPLEMENTARY_GROUPS_LINE if has_copies else ''}"
     systemd_units.write_public_file(_DROP_IN_FILE, drop_in)
     if has_copies:
         for name, service in SERVICE_BY_ENCRYPTED_STORE.items():
-            runtime = (ENCRYPTED_STORE_COPIES_DIRECTORY / service).relative_to("/run")
-            text = _STORE_COPY_SYSTEMD_UNIT_TEMPLATE.format(
+            runtime = (DIRECTORY_FOR_COPIED_FILES / service).relative_to("/run")
+            text = _FILE_COPYING_SERVICE_TEMPLATE.format(
                 role=service,
                 file=format_sealed_file_name(name),
                 source=production.STATE_DIRECTORY / service,
                 runtime=runtime,
             )
             systemd_units.write_public_file(
-                systemd_units.UNIT_DIRECTORY / _get_copy_unit_name(service), _GENERATED_FILE_COMMENT + text
+                systemd_units.UNIT_DIRECTORY / _name_file_copying_service(service), _GENERATED_FILE_COMMENT + text
             )
         systemd_units.reload_systemd()
         systemd_units.run_command(
-            "systemctl", "enable", "--now", *map(_get_copy_unit_name, SERVICE_BY_ENCRYPTED_STORE.values())
+            "systemctl", "enable", "--now", *map(_name_file_copying_service, SERVICE_BY_ENCRYPTED_STORE.values())
         )
     else:
-        _remove_copy_units()
+        _remove_file_copying_services()
     _restart_coordinator()
 
 
 def uninstall_units() -> None:
     """Undo ``install_units``; raises OperatorError."""
-    _remove_copy_units()
+    _remove_file_copying_services()
     if _DROP_IN_FILE.exists():
         _DROP_IN_FILE.unlink()
         _restart_coordinator()
 
 
-def _remove_copy_units() -> None:
-    for unit in map(_get_copy_unit_name, SERVICE_BY_ENCRYPTED_STORE.values()):
+def _remove_file_copying_services() -> None:
+    for unit in map(_name_file_copying_service, SERVICE_BY_ENCRYPTED_STORE.values()):
         if (systemd_units.UNIT_DIRECTORY / unit).exists():
             systemd_units.run_command("systemctl", "disable", "--now", unit)
             (systemd_units.UNIT_DIRECTORY / unit).unlink()
@@ -133,7 +133,7 @@ def _restart_coordinator() -> None:
     systemd_units.run_command("systemctl", "try-restart", _COORDINATOR_UNIT)
 
 
-def _get_copy_unit_name(service: str) -> str:
+def _name_file_copying_service(service: str) -> str:
     return f"keystead-register-copy-{service}.service"
 
 

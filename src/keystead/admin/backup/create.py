@@ -22,7 +22,7 @@ from keystead.admin.backup.archive import (
     write_archive,
 )
 from keystead.core.domain import domain_token
-from keystead.core.domain.installation import InstallationStage
+from keystead.core.domain.installation import TokenInstallationStage
 from keystead.core.domain.state import DomainState
 from keystead.errors import ForbiddenError, FormatError, NotFoundError, OperatorError, Refusal, RepositoryUnavailable
 from keystead.host import builtin_database, service_names, system
@@ -37,7 +37,7 @@ from keystead.host.data_directory import (
     DataDirectory,
     locate_repository,
 )
-from keystead.host.open_directories import move_into, open_directory
+from keystead.host.open_directories import move_file_into_directory, open_directory
 from keystead.host.safe_paths import (
     read_regular_file,
     require_trusted_link,
@@ -56,7 +56,7 @@ _EXCLUDED_FILE_NAMES: Final = frozenset(
     {
         str(RUN_DIRECTORY),
         str(LOG_DIRECTORY),
-        service_names.EVENTS,
+        service_names.EVENT_READER_SERVICE,
         str(REGIONS_DIRECTORY),
         str(OBJECT_STORE_DIRECTORY),
         production.REPOSITORY_DIRECTORY.name,
@@ -65,8 +65,8 @@ _EXCLUDED_FILE_NAMES: Final = frozenset(
     | {builtin_database.STATE_DIRECTORY.name, builtin_database.PUBLIC_DIRECTORY.name}
 )
 """Files that are recreated at startup, live database directories, and regions and objects (backed up separately)."""
-_INSERT_BACKUP: Final = "INSERT INTO backups (id, taken, version, domain_keys) VALUES (?, ?, ?, ?)"
-_INSERT_BACKUP_WITHOUT_DOMAIN_KEYS: Final = "INSERT INTO backups (id, taken, version) VALUES (?, ?, ?)"
+_RECORD_BACKUP_SQL: Final = "INSERT INTO backups (id, taken, version, domain_keys) VALUES (?, ?, ?, ?)"
+_RECORD_BACKUP_OLD_SCHEMA_SQL: Final = "INSERT INTO backups (id, taken, version) VALUES (?, ?, ?)"
 _SELECT_NEWEST_VERSION: Final = "SELECT COALESCE(MAX(version), 0) FROM domain_tokens WHERE stage = ?"
 _DOCUMENT_SYNC_TIMEOUT_SECONDS: Final = 30
 """How long to wait for the domain's documents to arrive on a host that has just started."""
@@ -102,7 +102,7 @@ def create_backup(data: Path, target: Path, *, root_slots: bool) -> tuple[Manife
             with TemporaryDirectory(dir=work) as verification_directory:
                 unpack_archive(backup, Path(verification_directory))
             _require_unused_name(target, directory_fd)  # checked again, since large databases take minutes
-            move_into(directory_fd, backup, target.name)
+            move_file_into_directory(directory_fd, backup, target.name)
             os.fsync(directory_fd)
     except OSError as error:
         raise OperatorError(
@@ -157,7 +157,7 @@ def _write_backup(
     state = verify_domain(copy, domain)
     manifest = Manifest(
         format=BACKUP_FORMAT_VERSION,
-        id=SystemRandomness().token(16).hex(),
+        id=SystemRandomness().generate_bytes(16).hex(),
         taken=started_at,
         domain=domain,
         version=state.version,
@@ -223,9 +223,9 @@ def _query_domain_keys(connection: sqlite.Connection, statement: str) -> set[byt
 
 def _read_pending_domain_keys(directory: Path) -> set[bytes]:
     """Return the domain keys in the domain token that is still being installed; modules may already use them."""
-    begun = domain_directory.DomainDocuments(
+    begun = domain_directory.DomainTokenFiles(
         system.HostDisk(directory / DOMAIN_DIRECTORY, public=True)
-    ).installing_token
+    ).pending_domain_token
     try:
         body = None if begun is None else domain_token.BODY_CODEC.decode(domain_token.CODEC.decode(begun).body)
     except FormatError:
@@ -239,9 +239,9 @@ def _record_backup_in_sqlite(repository: Path, manifest: Manifest) -> None:
     try:
         with closing(sqlite.connect_to_write(repository)) as connection:
             if connection.execute(_DOMAIN_KEYS_COLUMN_EXISTS_SQL).fetchone() is None:
-                connection.execute(_INSERT_BACKUP_WITHOUT_DOMAIN_KEYS, row)
+                connection.execute(_RECORD_BACKUP_OLD_SCHEMA_SQL, row)
             else:
-                connection.execute(_INSERT_BACKUP, (*row, bytes.fromhex("".join(manifest.domain_keys))))
+                connection.execute(_RECORD_BACKUP_SQL, (*row, bytes.fromhex("".join(manifest.domain_keys))))
     except (sqlite3.Error, RepositoryUnavailable) as error:
         raise _build_backup_not_recorded_error(error) from None
 
@@ -255,7 +255,7 @@ async def _record_backup_in_postgresql(repository: str, manifest: Manifest) -> N
     )
     try:
         async with open_database_context(repository) as database:
-            await database.write(lambda transaction: transaction.execute(_INSERT_BACKUP, values))
+            await database.write(lambda transaction: transaction.execute(_RECORD_BACKUP_SQL, values))
     except RepositoryUnavailable as error:
         raise _build_backup_not_recorded_error(error) from None
 
@@ -265,7 +265,8 @@ def _save_last_full_backup_record(data: Path, record: state_files.FullBackupReco
         continuous_files.write_state_file(data, state_files.LAST_FULL_BACKUP_FILE, record)
     except OSError as error:
         raise OperatorError(
-            f"the backup is complete, but cannot be recorded in {data / service_names.COORDINATOR}: {error.strerror}",
+            f"the backup is complete, but cannot be recorded in {data / service_names.COORDINATOR_SERVICE}: "
+            f"{error.strerror}",
             "check that the directory is writable and has free space, then take another backup",
         ) from None
 
@@ -289,7 +290,7 @@ def _copy_snapshot(data: Path, domain: str, copy: Path, *, root_slots: bool) -> 
         copy_repository(data, copy / SQLITE_FILE)
         _trim_journal(copy / SQLITE_FILE)
         _copy_files(data, copy, root_slots=root_slots)
-        _point_backup_at_copied_database(DataDirectory(copy))
+        _remove_database_url_from_backup(DataDirectory(copy))
         if _read_files(copy / DOMAIN_DIRECTORY) == documents:
             return started_at
         shutil.rmtree(copy)
@@ -308,7 +309,7 @@ def _wait_for_domain_documents(data: Path, domain: str) -> None:
     if not is_postgresql_url(repository):
         return
     try:
-        newest = asyncio.run(_query_newest_version(repository))
+        newest = asyncio.run(_query_newest_domain_version(repository))
     except RepositoryUnavailable as error:
         raise _build_copy_error(format_display_name(repository), error) from None
     for _ in range(_DOCUMENT_SYNC_TIMEOUT_SECONDS):
@@ -321,9 +322,9 @@ def _wait_for_domain_documents(data: Path, domain: str) -> None:
     )
 
 
-async def _query_newest_version(repository: str) -> int:
+async def _query_newest_domain_version(repository: str) -> int:
     async with open_database_context(repository) as database:
-        ((version,),) = await database.fetch(_SELECT_NEWEST_VERSION, (InstallationStage.INSTALLED,))
+        ((version,),) = await database.fetch(_SELECT_NEWEST_VERSION, (TokenInstallationStage.INSTALLED,))
         return int(version)
 
 
@@ -354,7 +355,7 @@ def _trim_journal(repository: Path) -> None:
         raise OperatorError(f"the copy of the database is damaged: {error}", "check the disk") from None
 
 
-def _point_backup_at_copied_database(directory: DataDirectory) -> None:
+def _remove_database_url_from_backup(directory: DataDirectory) -> None:
     """Remove the database URL from the backup's settings, so that a restore uses the backup's own SQLite file.
 
     The original database may still be in use by other hosts.

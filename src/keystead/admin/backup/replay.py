@@ -18,13 +18,13 @@ import msgspec
 
 from keystead.admin.backup.archive import Manifest
 from keystead.admin.backup.continuous_files import read_state_file
-from keystead.admin.backup.replay_files import FileReplayer, ReplayStoppedError
+from keystead.admin.backup.replay_files import BackupFileUpdater, ReplayStoppedError
 from keystead.admin.output.formatting import format_time
 from keystead.bootstrap.runtime.continuous_backup import open_segment_store
 from keystead.core import journal
 from keystead.core.backup_segments import (
-    JOURNAL_START_CHECKPOINT,
-    NO_SEGMENT_REFERENCE,
+    EMPTY_JOURNAL_CHECKPOINT,
+    NULL_SEGMENT_REFERENCE,
     Segment,
     SegmentChain,
     SegmentReference,
@@ -85,7 +85,7 @@ class ReplayReport(msgspec.Struct, frozen=True):
     """Why later changes were not applied; None if the replay reached the end or the requested time."""
 
 
-class _ChainSegments(NamedTuple):
+class _SegmentsToReplay(NamedTuple):
     chain: SegmentChain
     numbers: Sequence[int]
     """The chain's segment numbers, up to the start of the next chain, without those that the full backup covers."""
@@ -97,7 +97,7 @@ def replay_changes(directory: Path, manifest: Manifest, source: ReplayOptions) -
 
     Raises OperatorError.
     """
-    start = read_state_file(directory, state_files.RESTORE_START_FILE, RestoreStartingPoint)
+    start = read_state_file(directory, state_files.STARTING_POINT_FOR_RESTORE_FILE, RestoreStartingPoint)
     if start is None:
         raise ForbiddenError(
             "continuous backup was off when this backup was taken", "use a later backup, or omit --changes-from"
@@ -145,9 +145,9 @@ async def _replay_chains(
     await engine.upgrade(repository)
     async with engine.open_database_context(repository) as database:
         replay = _SegmentReplayer(
-            database, FileReplayer(directory, DomainId(bytes.fromhex(manifest.domain)), manifest.taken)
+            database, BackupFileUpdater(directory, DomainId(bytes.fromhex(manifest.domain)), manifest.taken)
         )
-        await replay.read_starting_position(manifest.taken)
+        await replay.read_last_journal_position(manifest.taken)
         chains = list(_list_segment_chains(store, numbers))
         # Try chains that started after the requested time last. Such a chain may continue from a rollback, and then
         # lacks the state that existed at that time.
@@ -155,7 +155,7 @@ async def _replay_chains(
         stopped_by = _describe_gap(numbers[0]) if numbers else None
         for chain, chain_numbers, is_newest in chains:
             try:
-                previous = start if chain.first_number <= start.number else NO_SEGMENT_REFERENCE
+                previous = start if chain.first_number <= start.number else NULL_SEGMENT_REFERENCE
                 is_reached = await replay.apply_chain(_read_segment_chain(store, chain_numbers, previous), until)
                 stopped_by = None if is_reached or (is_newest and replay.is_connected) else _DIVERGED_HISTORY_REASON
             except ReplayStoppedError as error:
@@ -165,7 +165,7 @@ async def _replay_chains(
         return await replay.finish(stopped_by)
 
 
-def _list_segment_chains(store: SegmentStore, numbers: Sequence[int]) -> Iterator[_ChainSegments]:
+def _list_segment_chains(store: SegmentStore, numbers: Sequence[int]) -> Iterator[_SegmentsToReplay]:
     """Group these segment numbers into chains (unbroken series of backup segments), and yield the newest first.
 
     A chain is found only if at least one of its segments is authentic.
@@ -173,7 +173,7 @@ def _list_segment_chains(store: SegmentStore, numbers: Sequence[int]) -> Iterato
     is_newest = True
     while (newest := store.read_newest(numbers)) is not None:
         first = bisect_left(numbers, newest.segment.chain.first_number)
-        yield _ChainSegments(newest.segment.chain, numbers[first:], is_newest)
+        yield _SegmentsToReplay(newest.segment.chain, numbers[first:], is_newest)
         numbers, is_newest = numbers[:first], False
 
 
@@ -199,11 +199,11 @@ def _describe_gap(number: int) -> str:
 class _SegmentReplayer:
     """Applies segments to the database and files of an unpacked backup, and tracks its progress."""
 
-    def __init__(self, database: Database, files: FileReplayer) -> None:
+    def __init__(self, database: Database, files: BackupFileUpdater) -> None:
         self._database = database
         self._journal = SqlJournal(database)
         self._files = files
-        self._checkpoint = JOURNAL_START_CHECKPOINT
+        self._checkpoint = EMPTY_JOURNAL_CHECKPOINT
         self._already_applied: set[bytes] = set()
         """Digests of the changes that are in the backup and also appear in later journal entries."""
         self._pending_entries: deque[JournalEntry] = deque()
@@ -212,10 +212,10 @@ class _SegmentReplayer:
         self.is_connected = False
         """Whether a chain has reached the full backup's last journal entry. Until then, its segments are skipped."""
 
-    async def read_starting_position(self, taken: int) -> None:
+    async def read_last_journal_position(self, taken: int) -> None:
         """Read the position of the full backup's last journal entry, where the replay starts."""
         self._keys_until = self._users_until = taken
-        self._checkpoint = await self._journal.read_newest() or JOURNAL_START_CHECKPOINT
+        self._checkpoint = await self._journal.read_newest() or EMPTY_JOURNAL_CHECKPOINT
         pending = self._journal.read_changes_after(self._checkpoint.position)
         self._already_applied = {sha256(content) async for content in pending}
         # The identity store and key store registry in the segments come from the shared database, which can be ahead of
@@ -340,7 +340,7 @@ def _list_domain_keys(entry: JournalEntry) -> set[bytes]:
     for content in entry.changes:
         with suppress(FormatError):  # which the replay reports
             match journal.CHANGE_CODEC.decode(content):
-                case journal.KeyChangesEvent(change):
+                case journal.KeysChangedEvent(change):
                     domain_keys.update(key.head_domain_key for key in change.keys)
                 case journal.KeysRewrappedEvent(keys):
                     domain_keys.update(key.head_domain_key for key in keys)

@@ -18,15 +18,15 @@ from keystead.host.data_directory import DOMAIN_DIRECTORY
 from keystead.host.system import HostDisk
 from keystead.identifiers import DomainId, ModuleId
 from keystead.persistence import sealed_file, shared_store
-from keystead.persistence.domain_directory import INSTALLING_TOKEN_FILE, DomainDirectory
-from keystead.primitives.labels import Label
+from keystead.persistence.domain_directory import PENDING_DOMAIN_TOKEN_FILE, DomainDirectory
+from keystead.primitives.labels import DomainSeparationLabel
 from keystead.primitives.randomness import SystemRandomness
 from keystead.services.coordinator.continuous_backup.host_files import SERVICE_BY_ENCRYPTED_STORE
 
 _DOCUMENT_FILE_NAME_PATTERN: Final = re.compile(r"token-[0-9]{8}|promise-[0-9]{8}-[0-9a-f]{32}")
 _ENCRYPTION_LABEL_BY_STORE: Final = {
-    shared_store.IDENTITY_STORE_NAME: Label.CREDENTIALS,
-    shared_store.KEY_STORE_REGISTRY_NAME: Label.KEY_STORES,
+    shared_store.IDENTITY_STORE_NAME: DomainSeparationLabel.CREDENTIALS,
+    shared_store.KEY_STORE_REGISTRY_NAME: DomainSeparationLabel.KEY_STORES,
 }
 _NEWER_BACKUP_ADVICE: Final = "later changes need a newer full backup"
 
@@ -52,7 +52,7 @@ class _StagedDocuments:
         self.files.pop(name, None)
 
 
-class FileReplayer:
+class BackupFileUpdater:
     """Applies the files in backup segments to an unpacked backup."""
 
     def __init__(self, directory: Path, domain: DomainId, taken: int) -> None:
@@ -72,7 +72,7 @@ class FileReplayer:
         This includes destroyed keys, and any key that a pending domain change adds.
         """
         known = {key.id for key in self.state.domain_keys} | {key.id for key in self.state.dropped}
-        return known | _list_added_domain_keys(self._documents.disk.read(INSTALLING_TOKEN_FILE), self.state)
+        return known | _list_added_domain_keys(self._documents.disk.read(PENDING_DOMAIN_TOKEN_FILE), self.state)
 
     def apply(self, documents: Mapping[str, bytes], registers: Mapping[str, bytes], time: int) -> None:
         """Write the domain documents, identity store and key store registry from one backup segment.
@@ -80,9 +80,11 @@ class FileReplayer:
         If any of them cannot be used, this writes nothing and raises ReplayStoppedError; the replay must then end.
         """
         state = self._stage_documents(documents)
-        newer = {name: sealed for name, sealed in registers.items() if self._is_newer_store(name, sealed, time)}
+        newer = {
+            name: sealed for name, sealed in registers.items() if self._is_newer_than_restored_file(name, sealed, time)
+        }
         for name, sealed in newer.items():
-            self._require_decryptable_store(name, sealed)
+            self._require_decryption_key_in_backup(name, sealed)
         for name, content in self._documents.files.items():
             self._documents.disk.write(name, content)
         self._documents.files.clear()
@@ -110,8 +112,8 @@ class FileReplayer:
         self._require_usable_modules(state)
         # Keep a half-installed domain token only if it adds a domain key, because key records may already use that key.
         # For any other change, it is better that operators request it again.
-        if _list_added_domain_keys(documents.get(INSTALLING_TOKEN_FILE), state):
-            self._documents.write(INSTALLING_TOKEN_FILE, documents[INSTALLING_TOKEN_FILE])
+        if _list_added_domain_keys(documents.get(PENDING_DOMAIN_TOKEN_FILE), state):
+            self._documents.write(PENDING_DOMAIN_TOKEN_FILE, documents[PENDING_DOMAIN_TOKEN_FILE])
         return state
 
     def _require_usable_modules(self, state: DomainState) -> None:
@@ -122,7 +124,7 @@ class FileReplayer:
         if self._own_modules and self._own_modules.isdisjoint(state.active_member_ids):
             raise ReplayStoppedError(f"all modules of the full backup were removed; {_NEWER_BACKUP_ADVICE}")
 
-    def _is_newer_store(self, name: str, sealed: bytes, time: int) -> bool:
+    def _is_newer_than_restored_file(self, name: str, sealed: bytes, time: int) -> bool:
         if name not in SERVICE_BY_ENCRYPTED_STORE:
             return False
         present = self._open_service_directory(name).read(sealed_file.format_sealed_file_name(name))
@@ -135,7 +137,7 @@ class FileReplayer:
         # A store that is not shared between hosts can stay at generation 0, so the time breaks the tie.
         return sealed != present and (new_generation, time) > (old_generation, self._store_times[name])
 
-    def _require_decryptable_store(self, name: str, sealed: bytes) -> None:
+    def _require_decryption_key_in_backup(self, name: str, sealed: bytes) -> None:
         disk = self._open_service_directory(name)
         stopped = ReplayStoppedError(
             f"the register {name} has a new key, as after replace-keys; {_NEWER_BACKUP_ADVICE}"
@@ -153,7 +155,7 @@ class FileReplayer:
 
 def _list_local_module_ids(directory: Path, state: DomainState) -> set[ModuleId]:
     """Return the IDs of the security modules whose files are in a data directory."""
-    link_key = directory / service_names.locate_operator_key(service_names.LINK)
+    link_key = directory / service_names.locate_operator_key(service_names.HOST_LINK_SERVICE)
     # Member names start with the host's name, which is the operator name of its link service. Modules that were created
     # before the host had a name lack that prefix.
     link = state.find_operator(load_operator_identity(str(link_key)).operator) if link_key.exists() else None

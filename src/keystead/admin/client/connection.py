@@ -34,7 +34,7 @@ _CREDENTIALS_ERROR_AND_ADVICE: Final = (
     "check the credentials, the region and this computer's clock",
 )
 _KEY_STATE_ERROR_AND_ADVICE: Final = (errors.ForbiddenError, "see the key's state with keystead key show")
-_TEMPORARY_ERROR_AND_ADVICE: Final = (errors.UnreachableError, "check whether the change was made, and try again later")
+_TRANSIENT_FAILURE_HANDLING: Final = (errors.UnreachableError, "check whether the change was made, and try again later")
 _ERROR_AND_ADVICE_BY_CODE: Final[Mapping[str, tuple[type[errors.OperatorError], str]]] = {
     "AccessDeniedException": (
         errors.ForbiddenError,
@@ -55,8 +55,8 @@ _ERROR_AND_ADVICE_BY_CODE: Final[Mapping[str, tuple[type[errors.OperatorError], 
     "InvalidSignatureException": _CREDENTIALS_ERROR_AND_ADVICE,
     "ExpiredTokenException": (errors.ForbiddenError, "get new credentials"),
     "ThrottlingException": (errors.UnreachableError, "try again later; see docs/reference/request-quotas.md"),
-    "DependencyTimeoutException": _TEMPORARY_ERROR_AND_ADVICE,
-    "KMSInternalException": _TEMPORARY_ERROR_AND_ADVICE,
+    "DependencyTimeoutException": _TRANSIENT_FAILURE_HANDLING,
+    "KMSInternalException": _TRANSIENT_FAILURE_HANDLING,
 }
 """For each error code of the service: the exception type, which sets the exit status, and the advice to print."""
 
@@ -141,7 +141,7 @@ def _read_local_root_credentials(
     data = choose_data_directory(options)
     if profile.is_named:
         raise errors.NotFoundError("the chosen profile has no AWS credentials", advice)
-    if not endpoint.is_managed_by_up_command(data):
+    if not endpoint.is_development_data_directory(data):
         raise errors.NotFoundError(
             f"there are no AWS credentials, and 'keystead up' has not run in {data}",
             "choose a configured --profile, specify the data directory with --data, or run 'make up'",

@@ -72,7 +72,7 @@ def create_key(options: ConnectionOptions, key: CreateKeyOptions, *, as_json: bo
         try:
             client.request("CreateAlias", AliasName=alias, TargetKeyId=metadata["Arn"])
         except errors.ServiceError as error:
-            _discard_unnamed_key(client, metadata["Arn"], error)
+            _discard_key_without_alias(client, metadata["Arn"], error)
             if error.code == "AlreadyExistsException":
                 raise _build_name_taken_error(key.name) from None
             raise
@@ -97,7 +97,7 @@ def _is_known_alias(client: "KmsClient", alias: str) -> bool:
     return True
 
 
-def _discard_unnamed_key(client: "KmsClient", arn: str, cause: errors.ServiceError) -> None:
+def _discard_key_without_alias(client: "KmsClient", arn: str, cause: errors.ServiceError) -> None:
     """Schedule the deletion of a new key after CreateAlias has failed for it.
 
     The key is kept if the alias may have been created despite the error.
@@ -179,7 +179,7 @@ def suspend_with_public_key(options: ConnectionOptions, key: str, file: Path, *,
     return _print_result(key_id, "suspended", f"{key} is suspended", detail, as_json=as_json)
 
 
-def suspend_to_file(options: ConnectionOptions, key: str, file: Path, *, confirmed: bool, as_json: bool) -> int:
+def suspend_key_by_export(options: ConnectionOptions, key: str, file: Path, *, confirmed: bool, as_json: bool) -> int:
     """Suspend a key by moving the only copy of its encrypted key material to a file, after asking the user."""
     advice = "choose another file, because this one may be the only copy of a key"
     require_unused_path(file, advice)

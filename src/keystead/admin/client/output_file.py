@@ -31,7 +31,7 @@ def create_output_file(path: Path, *, overwrite: bool, advice: str) -> Iterator[
         require_unused_path(path, advice)
     elif path.exists() and not path.is_file():
         raise ForbiddenError(f"{path} is not a regular file", "name a file to write")
-    temporary = path.with_name(f".keystead-{SystemRandomness().token(_TEMPORARY_NAME_BYTES).hex()}.tmp")
+    temporary = path.with_name(f".keystead-{SystemRandomness().generate_bytes(_TEMPORARY_NAME_BYTES).hex()}.tmp")
     try:
         with open(_open_temporary_file(temporary), "wb") as file:
             yield file

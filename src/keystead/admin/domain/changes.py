@@ -12,8 +12,8 @@ import msgspec
 
 from keystead.admin.domain.peers import LocalServicesClient
 from keystead.core.domain import change_preview, change_request, quorum, rule_syntax
-from keystead.core.domain.changes import may_lose_hsm_keys
-from keystead.core.domain.placement import Attributes, PlacementAttributes
+from keystead.core.domain.changes import could_removal_lose_hsm_keys
+from keystead.core.domain.placement import Attributes, ModuleOrOperatorAttributes
 from keystead.core.domain.state import DomainState, MemberRole, Operator, Permission
 from keystead.core.text import decode_text, find_lookalike
 from keystead.errors import ForbiddenError, FormatError, NotFoundError
@@ -41,7 +41,7 @@ def find_module_id(state: DomainState, name: str) -> bytes:
     return matches[0]
 
 
-def build_member_removal(
+def build_change_to_remove_member(
     state: DomainState, name: str, *, lost: bool, loses_keys: bool = False
 ) -> change_request.RemoveMember:
     """Return the change that removes a security module from the domain.
@@ -59,14 +59,14 @@ def require_no_hsm_key_loss(state: DomainState, leaving: Collection[bytes], *, l
 
     With ``loses_keys``, the operator accepts that loss, and nothing is raised.
     """
-    if may_lose_hsm_keys(state, leaving) and not loses_keys:
+    if could_removal_lose_hsm_keys(state, leaving) and not loses_keys:
         raise ForbiddenError(
             "customer keys and all data under them may be lost: no remaining HSM has a copy of these keys",
             "if the security module still works, rotate the domain key before you remove it; otherwise add --lose-keys",
         )
 
 
-def build_operator_change(name: str, public_key: Path, permissions: Sequence[str]) -> change_request.AddOperator:
+def build_change_to_add_operator(name: str, public_key: Path, permissions: Sequence[str]) -> change_request.AddOperator:
     """Return the change that adds or updates an operator; raises NotFoundError if the key file is unusable."""
     try:
         granted = frozenset(Permission[name.upper()] for name in permissions)
@@ -89,7 +89,9 @@ def _read_public_key(file: Path) -> OperatorPublicKey:
         ) from None
 
 
-def build_rules_change(state: DomainState, constitutional: str, routine: Sequence[str]) -> change_request.ChangeRules:
+def build_change_to_replace_rules(
+    state: DomainState, constitutional: str, routine: Sequence[str]
+) -> change_request.ReplaceQuorumRules:
     """Return the change that replaces all quorum rules.
 
     The argument ``constitutional`` holds the default rule. The argument ``routine`` holds exceptions to the default,
@@ -106,27 +108,29 @@ def build_rules_change(state: DomainState, constitutional: str, routine: Sequenc
             )
         rules.append(quorum.KeyRotationQuorumRule(kinds[kind], rule_syntax.parse_rule(words, state)))
     ordered = tuple(sorted(rules, key=lambda rule: rule.kind))
-    return change_request.ChangeRules(quorum.QuorumRules(rule_syntax.parse_rule(constitutional, state), ordered))
+    return change_request.ReplaceQuorumRules(quorum.QuorumRules(rule_syntax.parse_rule(constitutional, state), ordered))
 
 
-def build_attributes_change(state: DomainState, name: str, attributes: Sequence[str]) -> change_request.ChangePlacement:
+def build_change_to_set_attributes(
+    state: DomainState, name: str, attributes: Sequence[str]
+) -> change_request.ReplaceDomainAttributes:
     """Return the change that replaces the attributes (such as ``place=frankfurt``) of a module or operator.
 
     ``name`` may also be the full ID of a module or operator that is not in the domain yet.
     """
     party_id, placement = _find_module_or_operator_id(state, name), state.placement
     others = [entry for entry in placement.parties if entry.id != party_id]
-    given = [PlacementAttributes(party_id, _parse_attributes(attributes))] if attributes else []
+    given = [ModuleOrOperatorAttributes(party_id, _parse_attributes(attributes))] if attributes else []
     parties = tuple(sorted((*others, *given), key=lambda entry: entry.id))
-    return change_request.ChangePlacement(msgspec.structs.replace(placement, parties=parties))
+    return change_request.ReplaceDomainAttributes(msgspec.structs.replace(placement, parties=parties))
 
 
-def build_required_attributes_change(
+def build_change_to_require_attributes(
     state: DomainState, target: str, attributes: Sequence[str]
-) -> change_request.ChangePlacement:
+) -> change_request.ReplaceDomainAttributes:
     """Return the change that requires these attributes of all modules, or of all operators who approve changes."""
     demanded = {f"required_of_{target}": _parse_attributes(attributes)}
-    return change_request.ChangePlacement(msgspec.structs.replace(state.placement, **demanded))
+    return change_request.ReplaceDomainAttributes(msgspec.structs.replace(state.placement, **demanded))
 
 
 def _parse_attributes(texts: Sequence[str]) -> Attributes:
@@ -154,7 +158,7 @@ def _find_module_or_operator_id(state: DomainState, name: str) -> bytes:
     return bytes.fromhex(name)
 
 
-def build_domain_key_drop(
+def build_change_to_drop_domain_key(
     state: DomainState, peers: LocalServicesClient, key: str, park: Sequence[str], *, loses_keys: bool = False
 ) -> change_request.DropDomainKey:
     """Return the change that permanently destroys (drops) a domain key.
@@ -180,9 +184,9 @@ def build_domain_key_drop(
     return change_request.DropDomainKey(dropping, included, tuple(sorted(parked)))
 
 
-def build_abandon_token_change(
+def build_change_to_abandon_token(
     state: DomainState, peers: LocalServicesClient, token: str | None, lost: Sequence[str]
-) -> change_request.AbandonToken:
+) -> change_request.AbandonPendingDomainToken:
     """Return a domain change that cancels a pending domain token: one that is approved but not yet installed.
 
     ``token`` is the token's hash in hexadecimal. The default is the token that is being installed. ``lost`` may include
@@ -196,7 +200,7 @@ def build_abandon_token_change(
             f"--token must be a hash in hexadecimal, not {token!r}; omit it to cancel the pending change"
         ) from None
     ids = {_find_lost_module(state, peers, name) for name in lost}
-    return change_request.AbandonToken(successor, tuple(sorted(ids)))
+    return change_request.AbandonPendingDomainToken(successor, tuple(sorted(ids)))
 
 
 def _find_lost_module(state: DomainState, peers: LocalServicesClient, name: str) -> bytes:
@@ -211,16 +215,18 @@ def _find_lost_module(state: DomainState, peers: LocalServicesClient, name: str)
         return joining[0]
 
 
-def build_discard_damaged_change(peers: LocalServicesClient, keys: Sequence[str]) -> change_request.DiscardDamagedKeys:
+def build_change_to_discard_damaged_data(
+    peers: LocalServicesClient, keys: Sequence[str]
+) -> change_request.DiscardDamagedKeys:
     """Return a domain change that deletes the undecryptable parts of the given customer keys.
 
     Raises NotFoundError if one of the keys is not damaged.
     """
-    damage_by_key = {damaged.key: damaged for damaged in map(peers.find_key_damage, keys)}
+    damage_by_key = {damaged.key: damaged for damaged in map(peers.find_damaged_parts_of_key, keys)}
     return change_request.DiscardDamagedKeys(tuple(damage_by_key[key] for key in sorted(damage_by_key)))
 
 
-def build_recovery_change(
+def build_change_to_recover_domain(
     state: DomainState, peers: LocalServicesClient, keep: Sequence[str], add: Sequence[str], offline: Sequence[str] = ()
 ) -> change_request.RecoverDomain:
     """Return the disaster recovery change, after which the domain has only these members.
@@ -234,5 +240,5 @@ def build_recovery_change(
         name, separator, address = argument.partition("=")
         if not separator:
             raise FormatError(f"{argument!r} is not NAME=ADDRESS")
-        members.append(peers.fetch_member(address, name))
+        members.append(peers.fetch_module_public_keys(address, name))
     return change_request.RecoverDomain(tuple(sorted(members, key=lambda member: member.id)))

@@ -26,7 +26,7 @@ from keystead.transport.unix import UnixNetwork, parse_socket_path
 RECONNECT_TIMEOUT_SECONDS: Final = 15.0
 """How long a coordinator that has just started or become the leader may need to reach the running modules."""
 _POLL_INTERVAL_SECONDS: Final = 0.25
-_MULTI_HOST_REMOVAL_FORMAT_LEVEL: Final = 4
+_MIN_FORMAT_LEVEL_FOR_BULK_REMOVAL: Final = 4
 
 
 def read_host_history(domain: DomainDirectory) -> hosts.HostHistory:
@@ -35,7 +35,7 @@ def read_host_history(domain: DomainDirectory) -> hosts.HostHistory:
     return hosts.build_host_history(verify_genesis(domain.genesis), changes)
 
 
-def build_host_removal(
+def build_change_to_remove_hosts(
     state: DomainState,
     history: hosts.HostHistory,
     names: Sequence[str],
@@ -49,7 +49,7 @@ def build_host_removal(
     ``also`` lists further modules and services to remove, which are not assigned to any host. Raises FormatError for an
     unknown name, and ForbiddenError if customer keys would be lost with the modules.
     """
-    known = hosts.assign_to_hosts(state, history)
+    known = hosts.group_services_by_host(state, history)
     for name in names:
         if name not in known:
             raise FormatError(
@@ -58,7 +58,7 @@ def build_host_removal(
     unassigned = hosts.find_services_without_host(state, history)
     parts = [
         *(part for name in names for part in known[name]),
-        *(_find_unassigned_module_or_service(unassigned, name) for name in also),
+        *(_find_service_without_host(unassigned, name) for name in also),
     ]
     members = sorted({part.id for part in parts if isinstance(part, Member)})
     operators = sorted({part.id for part in parts if not isinstance(part, Member)})
@@ -67,7 +67,7 @@ def build_host_removal(
     return RemoveHost(tuple(members), tuple(operators), lost and bool(members))
 
 
-def _find_unassigned_module_or_service(unassigned: Sequence[hosts.HostPart], name: str) -> hosts.HostPart:
+def _find_service_without_host(unassigned: Sequence[hosts.HostPart], name: str) -> hosts.HostPart:
     matches = [part for part in unassigned if part.name == name]
     matches = matches or [part for part in unassigned if name and part.id.hex().startswith(name.lower())]
     if len(matches) != 1:
@@ -81,7 +81,7 @@ def check_removal_request_size(state: DomainState, removal: RemoveHost, level: i
 
     The limit applies until the upgrade is finished, because that version may still be running.
     """
-    if len(removal.operators) <= MAX_OPERATORS_PER_HOST or level >= _MULTI_HOST_REMOVAL_FORMAT_LEVEL:
+    if len(removal.operators) <= MAX_OPERATORS_PER_HOST or level >= _MIN_FORMAT_LEVEL_FOR_BULK_REMOVAL:
         return
     one_by_one = "remove the hosts one at a time"
     raise ForbiddenError(
@@ -93,7 +93,7 @@ def check_removal_request_size(state: DomainState, removal: RemoveHost, level: i
     )
 
 
-def declares_members_lost(change: DomainChange) -> TypeGuard[RemoveHost | RemoveMember]:
+def is_removal_of_lost_modules(change: DomainChange) -> TypeGuard[RemoveHost | RemoveMember]:
     """Return whether a domain change removes security modules and declares them permanently lost (``--lost``)."""
     return isinstance(change, RemoveHost | RemoveMember) and change.lost
 
@@ -125,7 +125,7 @@ def require_remaining_members_reachable(
 
 async def _wait_for_members(members: Collection[bytes], data: Path, timeout_seconds: float) -> set[bytes]:
     """Wait until the coordinator has reached each of these members; return those still missing at the timeout."""
-    address = f"unix:{data / parse_socket_path(service_names.format_socket_address(service_names.COORDINATOR))}"
+    address = f"unix:{data / parse_socket_path(service_names.format_socket_address(service_names.COORDINATOR_SERVICE))}"
     missing, deadline = set(members), time.monotonic() + timeout_seconds
     while True:
         try:
@@ -142,7 +142,7 @@ def _format_removal_command(
     state: DomainState, history: hosts.HostHistory, leaving: Collection[bytes], data: Path
 ) -> str:
     """Return the command that removes these modules and services, and everything else on their hosts."""
-    known = hosts.assign_to_hosts(state, history)
+    known = hosts.group_services_by_host(state, history)
     words = sorted(name for name, parts in known.items() if any(part.id in leaving for part in parts))
     for part in hosts.find_services_without_host(state, history):
         words += ["--also", format_short_id(part.id)] if part.id in leaving else []

@@ -6,7 +6,7 @@ from pathlib import Path
 
 from keystead.admin.domain import documents, files, host_removal, peers, signing
 from keystead.core.domain import change_request, state, succession
-from keystead.core.protocols.coordination import InstalledVersion, sign_install_token_request
+from keystead.core.protocols.coordination import InstalledVersion, sign_request_to_install_token
 from keystead.core.protocols.module_session.messages import DomainTokenResponse, Propose, expect_response
 from keystead.errors import DeviceUnavailable, ForbiddenError, NotExportable, PeerUnavailable, Refusal
 from keystead.host import service_names, system, terminal
@@ -46,19 +46,19 @@ def install_approved_request(
 ) -> int:
     """Install an approved request and print the result. Changes the working directory."""
     change = change_request.CODEC.decode(approved.request).change
-    if host_removal.declares_members_lost(change):
+    if host_removal.is_removal_of_lost_modules(change):
         domain = documents.read_domain(documents.DomainDocumentLocation(data=data))
         host_removal.require_remaining_members_reachable(domain, change, data, host_removal.RECONNECT_TIMEOUT_SECONDS)
     documents.enter_data_directory(data.resolve())
-    network, coordinator = UnixNetwork(), service_names.format_socket_address(service_names.COORDINATOR)
+    network, coordinator = UnixNetwork(), service_names.format_socket_address(service_names.COORDINATOR_SERVICE)
     encoded = change_request.APPROVED_REQUEST_CODEC.encode(approved)
     report: dict[str, object]
     try:
         if isinstance(change, change_request.DiscardDamagedKeys):
-            asyncio.run(coordinator_client.discard_damaged_key_parts(network, coordinator, encoded))
+            asyncio.run(coordinator_client.remove_damaged_key_data(network, coordinator, encoded))
             report = {"discarded": [damaged.key for damaged in change.keys]}
             line = "the damaged parts are discarded; keystead rotation status shows how the rotation continues"
-        elif isinstance(change, change_request.AbandonToken):
+        elif isinstance(change, change_request.AbandonPendingDomainToken):
             version = asyncio.run(coordinator_client.abandon_installation(network, coordinator, encoded))
             report = {"given_up": version}
             line = f"version {version} is abandoned; keystead domain status shows when all members have released it"
@@ -83,11 +83,11 @@ async def _install_token(approved: bytes, key: OperatorKey, modules: Sequence[st
     from keystead.admin.output.rich_console import show_spinner  # noqa: PLC0415 - rich is slow to import
 
     with show_spinner("creating the domain token and installing it on all members"):
-        submission = sign_install_token_request(
-            await _create_token(approved, modules), state.derive_operator_id(key.public), key
+        submission = sign_request_to_install_token(
+            await _create_token(approved, modules), state.derive_operator_id(key.public_key), key
         )
         return await coordinator_client.install_domain_token(
-            UnixNetwork(), service_names.format_socket_address(service_names.COORDINATOR), submission
+            UnixNetwork(), service_names.format_socket_address(service_names.COORDINATOR_SERVICE), submission
         )
 
 

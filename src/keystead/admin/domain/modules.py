@@ -54,7 +54,7 @@ def add_module(
     )
     source, options = _make_paths_absolute(data, options)
     state = documents.read_domain(source).state
-    _enter_own_data_directory(source.data)
+    _chdir_to_data_directory(source.data)
     name = _choose_module_name(state)
     system.HostDisk(locate_pinned_domain_id_file(name).parent).write(
         locate_pinned_domain_id_file(name).name, state.domain.hex().encode()
@@ -89,7 +89,7 @@ def remove_module(data: Path, name: str, options: RequestOptions) -> int:
             print_message(f"once the request is installed, run this again to stop the module: {repeat_command}")
         if exit_status != ExitStatus.DONE or not options.sign_with:
             return exit_status
-    _enter_own_data_directory(source.data)
+    _chdir_to_data_directory(source.data)
     names = read_module_list(Path())
     if name not in names:
         raise errors.NotFoundError(f"there is no module {name} on this host", "keystead status lists the modules")
@@ -98,7 +98,7 @@ def remove_module(data: Path, name: str, options: RequestOptions) -> int:
     return ExitStatus.DONE
 
 
-def _enter_own_data_directory(data: Path) -> None:
+def _chdir_to_data_directory(data: Path) -> None:
     """Change to the data directory; raises ForbiddenError if it belongs to another user."""
     safe_paths.require_own_directory(data)
     endpoint.reject_production_directory(data)
@@ -126,7 +126,7 @@ def _configure_root_secret_storage(
         service_names.write_hsm_configuration(Path(name), device)
     elif root_slot == "memory":
         system.HostDisk(Path(name)).write(
-            schema.ROOT_SECRET_ID_FILE, SystemRandomness().token(schema.ROOT_SECRET_ID_BYTES)
+            schema.ROOT_SECRET_ID_FILE, SystemRandomness().generate_bytes(schema.ROOT_SECRET_ID_BYTES)
         )
 
 

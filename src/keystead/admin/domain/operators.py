@@ -92,10 +92,10 @@ def generate_key(key: Path, comment: str, *, as_json: bool) -> int:
     """Generate an operator key pair, and write it in OpenSSH format."""
     generated = OperatorKey.generate(SystemRandomness(), comment)
     files.write_secret(key, generated.dump())
-    files.write_new_file(files.append_suffix(key, ".pub"), f"{generated.public_line}\n".encode())
-    fingerprint = compute_document_fingerprint(generated.public.to_wire())
+    files.write_new_file(files.append_suffix(key, ".pub"), f"{generated.openssh_public_key}\n".encode())
+    fingerprint = compute_document_fingerprint(generated.public_key.to_wire())
     if as_json:
-        print_json({"key": str(key), "public": generated.public_line, "fingerprint": fingerprint})
+        print_json({"key": str(key), "public": generated.openssh_public_key, "fingerprint": fingerprint})
     print_message(f"created {key} and {key}.pub; its fingerprint is {fingerprint}")
     return ExitStatus.DONE
 

@@ -13,7 +13,7 @@ from keystead.core.domain import change_preview, rule_syntax, succession
 from keystead.core.domain.state import DomainState
 from keystead.core.protocols.coordination import DomainStatus, ModuleStatus
 from keystead.errors import PeerUnavailable, UnreachableError
-from keystead.host.service_names import COORDINATOR, format_socket_address
+from keystead.host.service_names import COORDINATOR_SERVICE, format_socket_address
 from keystead.host.system import HostClock
 from keystead.host.terminal import ExitStatus, print_json
 from keystead.identifiers import ModuleId
@@ -42,7 +42,7 @@ def show_domain_status(data: Path, *, as_json: bool) -> int:
     enter_data_directory(data.resolve())
     try:
         report = build_status_report(
-            asyncio.run(fetch_status(UnixNetwork(), format_socket_address(COORDINATOR))), warnings
+            asyncio.run(fetch_status(UnixNetwork(), format_socket_address(COORDINATOR_SERVICE))), warnings
         )
     except PeerUnavailable as error:
         raise UnreachableError(
@@ -57,7 +57,7 @@ def show_domain_status(data: Path, *, as_json: bool) -> int:
 
 def show_history(source: DomainDocumentLocation, *, as_json: bool) -> int:
     """Print every version of the domain."""
-    reports = build_version_reports(read_domain(source).iter_verified_tokens())
+    reports = build_domain_history_entries(read_domain(source).iter_verified_tokens())
     if as_json:
         print_json(reports)
     else:
@@ -77,7 +77,7 @@ class StateReport(msgspec.Struct, frozen=True):
     """Warnings about failures from which the domain could not recover."""
 
 
-class VersionReport(msgspec.Struct, frozen=True):
+class DomainHistoryEntry(msgspec.Struct, frozen=True):
     """One entry of ``keystead domain history --json``."""
 
     version: int
@@ -111,14 +111,14 @@ def print_state(report: StateReport) -> None:
         console.print(warning, style="yellow")
 
 
-def build_version_reports(
-    versions: Iterable[tuple[DomainState, succession.VerifiedNextToken]],
-) -> list[VersionReport]:
+def build_domain_history_entries(
+    versions: Iterable[tuple[DomainState, succession.VerifiedDomainToken]],
+) -> list[DomainHistoryEntry]:
     """Return one report per domain version."""
-    return [_build_version_report(before, successor) for before, successor in versions]
+    return [_build_domain_history_entry(before, successor) for before, successor in versions]
 
 
-def print_history(reports: list[VersionReport]) -> None:
+def print_history(reports: list[DomainHistoryEntry]) -> None:
     """Print the versions as a table, oldest first."""
     table = create_table("version", "change", "signed by", "token made by", "token")
     for report in reports:
@@ -128,9 +128,9 @@ def print_history(reports: list[VersionReport]) -> None:
     create_console().print(table)
 
 
-def _build_version_report(before: DomainState, successor: succession.VerifiedNextToken) -> VersionReport:
+def _build_domain_history_entry(before: DomainState, successor: succession.VerifiedDomainToken) -> DomainHistoryEntry:
     issuer = before.find_member(ModuleId(successor.body.issuer))
-    return VersionReport(
+    return DomainHistoryEntry(
         successor.state.version,
         successor.hash.hex(),
         change_preview.format_request_kind(successor.request.kind),

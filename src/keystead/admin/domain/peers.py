@@ -13,7 +13,7 @@ from keystead.core.protocols.module_session import messages
 from keystead.errors import FormatError, NoDomain, NotAMember, NotFoundError, PeerUnavailable, RepositoryError
 from keystead.host.config import other_hosts, production
 from keystead.host.data_directory import DOMAIN_DIRECTORY, locate_repository
-from keystead.host.service_names import COORDINATOR, format_socket_address, read_module_list
+from keystead.host.service_names import COORDINATOR_SERVICE, format_socket_address, read_module_list
 from keystead.identifiers import KeyId, key_arn, key_id_from_arn
 from keystead.persistence.engine import open_database_context
 from keystead.persistence.key_reader import SqlKeyReader
@@ -38,7 +38,7 @@ class LocalServicesClient:
         """Create a client that resolves relative socket addresses against ``data``."""
         self._data = data.resolve()
 
-    def fetch_member(self, address: str, name: str) -> state.Member:
+    def fetch_module_public_keys(self, address: str, name: str) -> state.Member:
         """Fetch the public keys of the security module at ``address``.
 
         Returns them as a ``Member`` record named ``name``, ready to be added to the domain.
@@ -67,7 +67,7 @@ class LocalServicesClient:
                 encoded = self.fetch_proposed_sealing_key(address, dropping)
             except (NoDomain, NotAMember, PeerUnavailable):
                 continue  # the caller checks which offers are missing
-            offers_by_member.setdefault(offer.CODEC.decode(encoded).member, encoded)
+            offers_by_member.setdefault(offer.PROPOSED_SEALING_KEY_CODEC.decode(encoded).member, encoded)
         return offers_by_member
 
     def fetch_proposed_sealing_key(self, address: str, dropping: bytes = b"") -> bytes:
@@ -84,7 +84,7 @@ class LocalServicesClient:
         """Request a module's signature on a receipt, the statement that a key was destroyed."""
         return self._call(address, request, messages.ShreddingReceiptResponse)
 
-    def find_key_damage(self, key: str) -> change_request.DamagedKey:
+    def find_damaged_parts_of_key(self, key: str) -> change_request.DamagedKey:
         """Return the parts of a key's record that a module cannot decrypt. The key is given by ID or ARN.
 
         Raises NotFoundError if the key does not exist or is not damaged, RetiredKey if its domain key is retired, and
@@ -113,7 +113,7 @@ class LocalServicesClient:
         """
         status = asyncio.run(
             coordinator_client.fetch_status(
-                unix.UnixNetwork(), self._resolve_address(format_socket_address(COORDINATOR))
+                unix.UnixNetwork(), self._resolve_address(format_socket_address(COORDINATOR_SERVICE))
             )
         )
         if status.in_flight_hash is None:
@@ -124,7 +124,7 @@ class LocalServicesClient:
         """Return the IDs of the modules with this name, including any that the pending token adds."""
         status = asyncio.run(
             coordinator_client.fetch_status(
-                unix.UnixNetwork(), self._resolve_address(format_socket_address(COORDINATOR))
+                unix.UnixNetwork(), self._resolve_address(format_socket_address(COORDINATOR_SERVICE))
             )
         )
         return [module.module for module in status.modules if module.name == name]
@@ -167,4 +167,4 @@ async def call_module(address: str, request: messages.Request) -> messages.Respo
     """Send a request to a module and return the response; raises the module's Refusal, or PeerUnavailable."""
     client = module_client.ModuleClient(unix.UnixNetwork(), address, SystemRandomness())
     async with module_client.keep_connected(client):
-        return await client.control(request)
+        return await client.send_admin_request(request)

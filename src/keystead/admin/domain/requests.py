@@ -23,7 +23,7 @@ from keystead.errors import ForbiddenError, FormatError, NotFoundError, PeerUnav
 from keystead.host.data_directory import DOMAIN_DIRECTORY
 from keystead.host.system import HostClock, HostDisk
 from keystead.host.terminal import ExitStatus, choose_error_type, confirm, print_json, print_message
-from keystead.persistence.domain_directory import DomainDirectory, read_format_level
+from keystead.persistence.domain_directory import DomainDirectory, read_data_format_level
 from keystead.primitives.randomness import SystemRandomness
 
 _NONCE_BYTES = 16
@@ -110,10 +110,12 @@ def request_host_removal(
     domain = documents.read_domain(source)
     history = host_removal.read_host_history(domain)
     try:
-        removal = host_removal.build_host_removal(domain.state, history, names, also, lost=lost, loses_keys=loses_keys)
+        removal = host_removal.build_change_to_remove_hosts(
+            domain.state, history, names, also, lost=lost, loses_keys=loses_keys
+        )
     except FormatError as error:
         raise NotFoundError(str(error), "run 'keystead domain show' to list names and ids") from None
-    level = read_format_level(HostDisk(source.directory or source.data / DOMAIN_DIRECTORY, public=True))
+    level = read_data_format_level(HostDisk(source.directory or source.data / DOMAIN_DIRECTORY, public=True))
     host_removal.check_removal_request_size(domain.state, removal, level, source.data)
     return write_request(source, domain, removal, options)
 
@@ -124,7 +126,9 @@ def request_member_addition(
     """Request the addition of the module at an address, as ``request_change`` does."""
     domain = documents.read_domain(source)
     try:
-        member = msgspec.structs.replace(peers.LocalServicesClient(source.data).fetch_member(address, name), role=role)
+        member = msgspec.structs.replace(
+            peers.LocalServicesClient(source.data).fetch_module_public_keys(address, name), role=role
+        )
     except (PeerUnavailable, Refusal) as error:
         raise choose_error_type(error)(
             f"no security module responds at {address}: {error}", "check the address, and that the module is running"
@@ -145,7 +149,7 @@ def write_request(
     """
     expires = HostClock().now() + options.lifetime_ms
     request = change_request.ChangeRequest(
-        domain.state.domain, domain.hash, change, expires, SystemRandomness().token(_NONCE_BYTES)
+        domain.state.domain, domain.hash, change, expires, SystemRandomness().generate_bytes(_NONCE_BYTES)
     )
     encoded = change_request.CODEC.encode(request)
     preview = preview_request(domain, request)
@@ -165,7 +169,7 @@ def write_request(
         print_json({"request": str(target), "changes": report})
     else:
         print_request(report)
-    if source.directory is None and host_removal.declares_members_lost(change):
+    if source.directory is None and host_removal.is_removal_of_lost_modules(change):
         try:  # warn before a quorum spends time signing it
             host_removal.require_remaining_members_reachable(domain, change, source.data, timeout_seconds=0)
         except UnreachableError as error:
@@ -210,7 +214,7 @@ def _sign_and_install(
     source: documents.DomainDocumentLocation, domain: DomainDirectory, encoded: bytes, options: RequestOptions
 ) -> int:
     signers = [signing.load_key(key) for key in options.sign_with]
-    signatures = tuple(change_request.sign_request(encoded, derive_operator_id(key.public), key) for key in signers)
+    signatures = tuple(change_request.sign_request(encoded, derive_operator_id(key.public_key), key) for key in signers)
     approved = change_request.ApprovedRequest(encoded, change_request.deduplicate_signatures(signatures))
     progress = check_approval(domain, approved)
     if not progress.has_quorum:

@@ -14,7 +14,7 @@ from keystead.core.domain.state import derive_operator_id
 from keystead.core.domain_key_rotation.rotation import RotationStage
 from keystead.core.protocols.coordination import RotationAction, RotationStatus, sign_rotation_command
 from keystead.errors import ForbiddenError, PeerUnavailable, Refusal, UnreachableError
-from keystead.host.service_names import COORDINATOR, format_socket_address
+from keystead.host.service_names import COORDINATOR_SERVICE, format_socket_address
 from keystead.host.terminal import ExitStatus, print_json
 from keystead.transport.clients.coordinator_client import fetch_rotation_status, send_rotation_command
 from keystead.transport.unix import UnixNetwork
@@ -64,26 +64,28 @@ def control_rotation(data: Path, action: str, key: Path | None, limit: int, *, a
     enter_data_directory(data.resolve())
 
     async def send_command() -> RotationStatus:
-        network, coordinator = UnixNetwork(), format_socket_address(COORDINATOR)
+        network, coordinator = UnixNetwork(), format_socket_address(COORDINATOR_SERVICE)
         current = await fetch_rotation_status(network, coordinator)
         order = sign_rotation_command(
             current,
             RotationAction[action.upper().replace("-", "_")],
-            derive_operator_id(operator.public),
+            derive_operator_id(operator.public_key),
             operator,
             limit,
         )
         return await send_rotation_command(network, coordinator, order)
 
-    _print_report(build_rotation_report(_run_request(send_command())), as_json=as_json)
+    _print_report(build_rotation_report(_call_coordinator(send_command())), as_json=as_json)
     return ExitStatus.DONE
 
 
 def show_rotation(data: Path, *, as_json: bool, follow: bool) -> int:
     """Print the state of the rotation; return WAITING if it is paused or blocked."""
     enter_data_directory(data.resolve())
-    status = _run_request(
-        _follow_progress() if follow else fetch_rotation_status(UnixNetwork(), format_socket_address(COORDINATOR))
+    status = _call_coordinator(
+        _follow_progress()
+        if follow
+        else fetch_rotation_status(UnixNetwork(), format_socket_address(COORDINATOR_SERVICE))
     )
     report = build_rotation_report(status)
     _print_report(report, as_json=as_json)
@@ -167,7 +169,7 @@ async def _follow_progress() -> RotationStatus:
     with create_progress_bar() as progress:
         bar = progress.add_task("rewrapped", total=None, pace="")
         while True:
-            status = await fetch_rotation_status(UnixNetwork(), format_socket_address(COORDINATOR))
+            status = await fetch_rotation_status(UnixNetwork(), format_socket_address(COORDINATOR_SERVICE))
             progress.update(
                 bar,
                 completed=status.done,
@@ -179,7 +181,7 @@ async def _follow_progress() -> RotationStatus:
             await asyncio.sleep(_PROGRESS_INTERVAL_SECONDS)
 
 
-def _run_request(request: Coroutine[Any, Any, RotationStatus]) -> RotationStatus:
+def _call_coordinator(request: Coroutine[Any, Any, RotationStatus]) -> RotationStatus:
     try:
         return asyncio.run(request)
     except PeerUnavailable as error:

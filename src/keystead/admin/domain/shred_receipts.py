@@ -9,7 +9,7 @@ from keystead import errors
 from keystead.admin.domain import documents, files, signing
 from keystead.admin.domain.peers import LocalServicesClient
 from keystead.admin.output.formatting import create_console, format_time, style_text
-from keystead.core.domain.change_preview import describe_sealing_key_record, format_module_name, format_short_id
+from keystead.core.domain.change_preview import describe_sealing_key_of_module, format_module_name, format_short_id
 from keystead.core.domain.state import DomainState, Member, derive_operator_id
 from keystead.core.keys import receipt as receipts
 from keystead.core.keys.receipt import ReceiptSignature, ShreddingReceiptBody
@@ -22,7 +22,7 @@ from keystead.persistence.domain_directory import DomainDirectory
 from keystead.persistence.engine import open_database_context
 from keystead.persistence.key_reader import SqlKeyReader
 from keystead.primitives.digest import sha256
-from keystead.primitives.labels import Label
+from keystead.primitives.labels import DomainSeparationLabel
 from keystead.primitives.signatures import verify
 
 _RECEIPT_SUFFIX = ".receipt"
@@ -50,7 +50,7 @@ def create_receipt(data: Path, key_id: str, key: Path | None, output: Path | Non
     documents.enter_data_directory(data.resolve())
     record = asyncio.run(_read_key_record(KeyId(key_id)))
     signature = operator.sign(receipts.RECEIPT_REQUEST_NAMESPACE, sha256(record.head))
-    request = SignReceipt(record.head, record.tokens, derive_operator_id(operator.public), signature)
+    request = SignReceipt(record.head, record.tokens, derive_operator_id(operator.public_key), signature)
     body, signatures = _combine_responses(_collect_signatures(domain.state, request, LocalServicesClient(Path())))
     files.write_output(target, receipts.encode_receipt(body, signatures))
     if as_json:
@@ -116,7 +116,7 @@ def _collect_signatures(
 
 def _is_signed_by(member: Member, response: ShreddingReceiptResponse) -> bool:
     try:
-        verify(member.identity, Label.SHREDDING_RECEIPT, response.body, response.signature)
+        verify(member.identity, DomainSeparationLabel.SHREDDING_RECEIPT, response.body, response.signature)
     except errors.SignatureError:
         return False
     return True
@@ -150,7 +150,7 @@ def _build_report(body: ShreddingReceiptBody, state: DomainState) -> ReceiptRepo
                 {key for material in body.materials for key in material.domain_keys}, key=lambda key: key.added_version
             )
         ],
-        holders=[describe_sealing_key_record(holder, state) for holder in body.holders],
+        holders=[describe_sealing_key_of_module(holder, state) for holder in body.holders],
         outstanding=[format_module_name(holder.module, state) for holder in body.undestroyed_sealing_keys],
         given_up=body.given_up,
     )

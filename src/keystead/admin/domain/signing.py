@@ -17,7 +17,7 @@ from keystead.errors import (
     UsageError,
 )
 from keystead.host import endpoint
-from keystead.host.service_names import COORDINATOR, FIRST_HUMAN_OPERATOR_NAME, locate_operator_key
+from keystead.host.service_names import COORDINATOR_SERVICE, FIRST_HUMAN_OPERATOR_NAME, locate_operator_key
 from keystead.host.terminal import choose_error_type
 from keystead.primitives.openssh import OperatorKey, OperatorPublicKey, dearmor, read_signer_public_key, verify_sshsig
 
@@ -84,7 +84,7 @@ def load_submitter_key(data: Path, key: Path | None) -> OperatorKey:
     key is used there. This is harmless, because the coordinator could submit any approved request itself.
     """
     if key is None and not (data / locate_operator_key(FIRST_HUMAN_OPERATOR_NAME)).exists():
-        coordinator_key = data.resolve() / locate_operator_key(COORDINATOR)
+        coordinator_key = data.resolve() / locate_operator_key(COORDINATOR_SERVICE)
         return _parse_key(coordinator_key, files.read_service_file(coordinator_key))
     return load_human_operator_key(data, key)
 

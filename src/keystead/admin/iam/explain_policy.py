@@ -145,7 +145,7 @@ def _load_registered_caller(data: Path, name: str) -> Caller:
         expires=now,
     )
     role_session = session if identity.kind == "role" else None
-    attached = sessions.build_identity_policy_claims(identity, role_session)
+    attached = sessions.collect_caller_id_and_policies(identity, role_session)
     policies = list_attached_policies(attached, index_account_policies(identities).get(identity.account, ()))
     return Caller(
         build_caller_principal(sessions.format_principal_arn(identity, role_session), attached),
@@ -181,7 +181,7 @@ def _read_grants(path: Path | None) -> tuple[Grant, ...]:
     text = read_text(path)
     try:
         listed = msgspec.json.decode(text, type=ListGrantsResponse)
-        return tuple(_convert_grant(grant) for grant in listed.grants)
+        return tuple(_parse_list_grants_entry(grant) for grant in listed.grants)
     except (msgspec.DecodeError, ServiceError):
         where = describe_json_error(text)
         raise ForbiddenError(
@@ -189,7 +189,7 @@ def _read_grants(path: Path | None) -> tuple[Grant, ...]:
         ) from None
 
 
-def _convert_grant(listed: GrantListEntry) -> Grant:
+def _parse_list_grants_entry(listed: GrantListEntry) -> Grant:
     parse_grant_principal(listed.grantee_principal)
     constraint = None
     if listed.constraints is not None and listed.constraints.encryption_context_equals is not None:

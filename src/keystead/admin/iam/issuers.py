@@ -94,7 +94,7 @@ def put_issuer(data: Path, name: str, options: IssuerOptions, *, as_json: bool) 
         # If the issuer was removed earlier, its old sessions must not become valid again.
         ended = add_revocation(stored.ended, f"{name}|", now, now) if is_new else stored.ended
         changed = replace(stored, issuers=issuers.put_issuer(stored.issuers, issuer), ended=ended)
-        credentials.store(changed)
+        credentials.save_new_version(changed)
         account = stored.identities[0].account
     if as_json:
         print_json(_build_report(issuer, account, ()))
@@ -130,7 +130,7 @@ def _warn_about_affected_roles(before: IdentityStore, after: IdentityStore) -> N
 def _read_authentication_metrics(data: Path) -> Sequence[Sample]:
     """Return the metrics of the host's authentication service; none if it is not running."""
     layout = production if data.resolve() == production.STATE_DIRECTORY else service_names
-    address = layout.format_monitoring_address(service_names.AUTHENTICATION)
+    address = layout.format_monitoring_address(service_names.AUTHENTICATION_SERVICE)
     try:
         with chdir(data):  # the absolute path may be too long for a socket
             return asyncio.run(read_report(UnixNetwork(), address)).samples
@@ -139,8 +139,8 @@ def _read_authentication_metrics(data: Path) -> Sequence[Sample]:
 
 
 def _describe_next_fetch(url: str, samples: Sequence[Sample]) -> str:
-    if fetch_report.NO_FETCHER_SAMPLE in samples:
-        return f"warning: {fetch_report.describe_missing_fetcher(url)}"
+    if fetch_report.DOWNLOADS_DISABLED_METRIC_SAMPLE in samples:
+        return f"warning: {fetch_report.explain_how_to_supply_issuer_keys(url)}"
     when = "within seconds" if samples else "once Keystead runs with --issuer-host"
     return f"the fetcher requests its keys {when}: see the result in keystead principal issuer list"
 
@@ -150,7 +150,7 @@ def remove_issuer(data: Path, name: str, *, as_json: bool) -> int:
     with lock_identity_store(data, "issuer-remove") as credentials:
         stored = credentials.current
         changed = replace(stored, issuers=issuers.remove_issuer(stored.issuers, name))
-        credentials.store(changed)
+        credentials.save_new_version(changed)
     _warn_about_affected_roles(stored, changed)
     if as_json:
         print_json({"removed": name})

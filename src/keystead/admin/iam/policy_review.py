@@ -18,14 +18,14 @@ from keystead.core.objects.conditions import (
     find_unsupported_condition_keys,
     list_policy_condition_keys,
 )
-from keystead.core.objects.policy_validation import find_impossible_arns, find_inapplicable_actions
+from keystead.core.objects.policy_validation import find_arns_that_never_match, find_inapplicable_actions
 from keystead.core.operations.table import OPERATIONS
-from keystead.core.policy.budget import Budget
+from keystead.core.policy.budget import PolicyEvaluationBudget
 from keystead.core.policy.compiled import covers_action
 from keystead.core.policy.condition_keys import fold_case
 from keystead.core.policy.conditions import Condition
 from keystead.core.policy.document import Effect, PolicyDocument, PolicyKind, Statement
-from keystead.core.policy.evaluation import IDENTITY_ONLY_ACTIONS
+from keystead.core.policy.evaluation import ACTIONS_EXEMPT_FROM_KEY_POLICIES
 from keystead.core.policy.operators import OPERATORS, compile_resource_pattern
 from keystead.core.policy.patterns import compile_matcher, parse_pattern
 
@@ -72,7 +72,7 @@ _AVAILABLE_CONDITION_KEYS: Final = trust.TRUST_CONDITION_KEYS | {
 }
 """Includes every global condition key (prefix ``aws:``) that Keystead sets for any request."""
 _ACTIONS_WITHOUT_RESOURCE: Final = frozenset(
-    action.lower() for action in IDENTITY_ONLY_ACTIONS - {"kms:ListRetirableGrants"}
+    action.lower() for action in ACTIONS_EXEMPT_FROM_KEY_POLICIES - {"kms:ListRetirableGrants"}
 )
 
 
@@ -98,7 +98,10 @@ def find_policy_problems(document: PolicyDocument) -> tuple[str, ...]:
             f"no request for an object has the condition key {key}: statements with it deny, and allow nothing"
             for key in find_unsupported_condition_keys(document)
         ),
-        *(f"no resource has the ARN {arn}: remove its region or account" for arn in find_impossible_arns(document)),
+        *(
+            f"no resource has the ARN {arn}: remove its region or account"
+            for arn in find_arns_that_never_match(document)
+        ),
         *(problem for statement in document.statements for problem in _describe_ineffective_denies(statement)),
     )
 
@@ -109,7 +112,9 @@ def describe_evaluation_changes(document: PolicyDocument) -> Iterator[str]:
         name = f"{statement.effect.value} statement {statement.sid or number}"
         if document.kind is PolicyKind.TRUST:
             yield from _describe_trust_changes(replace(document, statements=(statement,)), name)
-        elif _matches_all_buckets_arn(statement) and covers_action(statement, "s3:ListAllMyBuckets", Budget()):
+        elif _covers_list_all_my_buckets(statement) and covers_action(
+            statement, "s3:ListAllMyBuckets", PolicyEvaluationBudget()
+        ):
             applies = "no longer applies" if statement.resources and statement.resources.negated else "now applies"
             yield f"changed in 0.4: {name} {applies} to s3:ListAllMyBuckets, whose resource is {ALL_BUCKETS_ARN}"
 
@@ -131,14 +136,14 @@ def _describe_trust_changes(document: PolicyDocument, name: str) -> Iterator[str
         yield f"changed in 0.4: {name} of the trust policy now applies to the provider that it names by domain name"
 
 
-def _matches_all_buckets_arn(statement: Statement) -> bool:
+def _covers_list_all_my_buckets(statement: Statement) -> bool:
     """Return whether a statement's resources match the ARN against which s3:ListAllMyBuckets is authorized.
 
     Returns False if one of the resources is a plain ``*``.
     """
     texts = statement.resources.texts if statement.resources else ()
     return "*" not in texts and any(
-        compile_resource_pattern(text, variables=False)(ALL_BUCKETS_ARN, {}, Budget()) for text in texts
+        compile_resource_pattern(text, variables=False)(ALL_BUCKETS_ARN, {}, PolicyEvaluationBudget()) for text in texts
     )
 
 
@@ -182,7 +187,7 @@ def _requires_unavailable_condition_key(condition: Condition) -> bool:
 
 def _matches_known_action(text: str) -> bool:
     matches = compile_matcher(parse_pattern(text.lower()))
-    return any(matches(action.lower(), Budget()) for action in KNOWN_ACTIONS)
+    return any(matches(action.lower(), PolicyEvaluationBudget()) for action in KNOWN_ACTIONS)
 
 
 def _is_known_condition_key(key: str) -> bool:

@@ -43,7 +43,7 @@ from keystead.services.authentication.audit_trail import ChangeRecorder
 from keystead.services.authentication.changes import lock_for_change
 from keystead.services.authentication.credentials import CredentialStore
 
-_HIGHEST_POLICY_CODE_POINT: Final = "\xff"
+_HIGHEST_CHARACTER_IN_POLICIES: Final = "\xff"
 """The highest code point that a policy may contain."""
 _COMPACT_JSON_INDENT: Final = -1
 
@@ -79,7 +79,7 @@ def read_policy(path: Path, kind: PolicyKind) -> tuple[str, PolicyDocument]:
             (
                 describe_position(text, index)
                 for index, character in enumerate(text)
-                if character > _HIGHEST_POLICY_CODE_POINT
+                if character > _HIGHEST_CHARACTER_IN_POLICIES
             ),
             "",
         )
@@ -126,7 +126,7 @@ class PrincipalAttachments(msgspec.Struct, frozen=True, kw_only=True):
     """The role's MaxSessionDuration."""
 
 
-class SessionOptions(msgspec.Struct, frozen=True, kw_only=True):
+class TemporaryCredentialsOptions(msgspec.Struct, frozen=True, kw_only=True):
     """Options of a new session."""
 
     name: str
@@ -198,7 +198,7 @@ def register_signer_key(data: Path, name: str, public_key_text: str) -> str:
         # The owner chooses the ID of such a key, so the same key may have been registered and revoked before. Its old
         # sessions must stay revoked.
         ended = revoke_old_sessions_on_reactivation(stored.ended, stored.identities, identities, now)
-        credentials.store(replace(stored, identities=identities, ended=ended))
+        credentials.save_new_version(replace(stored, identities=identities, ended=ended))
     return access_key_id
 
 
@@ -228,7 +228,7 @@ def revoke_access_key(data: Path, access_key_id: str, *, as_json: bool) -> int:
     return ExitStatus.DONE
 
 
-def create_session(data: Path, name: str, options: SessionOptions, *, as_json: bool) -> int:
+def create_session(data: Path, name: str, options: TemporaryCredentialsOptions, *, as_json: bool) -> int:
     """Create a session and print its temporary credentials."""
     policies = tuple(load_policy(path, PolicyKind.SESSION) for path in options.attachments.policies)
     credentials = _open_identity_store(open_store_directory(data))
@@ -354,10 +354,10 @@ def read_audit_trail_positions(data: Path) -> tuple[AuditTrailPosition, ...]:
 
     The result is empty if there is no identity store.
     """
-    directory = data / service_names.AUTHENTICATION
+    directory = data / service_names.AUTHENTICATION_SERVICE
     if not (directory / format_sealed_file_name(IDENTITY_STORE_NAME)).exists():
         return ()
-    return _open_identity_store(system.HostDisk(directory)).store_without_identities.trail
+    return _open_identity_store(system.HostDisk(directory)).contents_without_identities.trail
 
 
 def read_resolved_identities(data: Path) -> principals.Identities:
@@ -425,7 +425,7 @@ def translate_store_errors() -> Iterator[None]:
 
 def open_store_directory(data: Path) -> system.HostDisk:
     """Return the identity store's directory; raises OperatorError if it is missing or belongs to another user."""
-    directory = data / service_names.AUTHENTICATION
+    directory = data / service_names.AUTHENTICATION_SERVICE
     if not directory.is_dir():
         raise errors.NotFoundError(
             f"there is no Keystead installation in {data}",

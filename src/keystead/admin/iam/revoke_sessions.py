@@ -16,7 +16,7 @@ from keystead.host.terminal import ExitStatus, print_json, print_lines
 
 _ACCESS_KEY_AND_PRINCIPAL_ID_PREFIXES: Final = ("AKIA", "AIDA", "AROA")
 """Prefixes of the ids of long-term access keys, users and roles."""
-_SESSION_KEY_ID_PATTERN: Final = re.compile(r"ASIA[A-Z2-7]{16}")
+_TEMPORARY_ACCESS_KEY_ID_PATTERN: Final = re.compile(r"ASIA[A-Z2-7]{16}")
 
 
 class RevocationReport(msgspec.Struct, frozen=True):
@@ -39,7 +39,7 @@ def revoke_sessions(data: Path, name: str, before: str, *, as_json: bool) -> int
     cutoff_text = datetime.fromtimestamp(cutoff / 1000, UTC).isoformat(timespec="seconds").replace("+00:00", "Z")
     if as_json:
         print_json(RevocationReport(revoked_name, cutoff_text))
-    elif _SESSION_KEY_ID_PATTERN.fullmatch(name):
+    elif _TEMPORARY_ACCESS_KEY_ID_PATTERN.fullmatch(name):
         print_lines(
             f"session {name} is revoked, if it exists. To revoke roles that it assumed, name the origin of its chain"
         )
@@ -64,7 +64,7 @@ def _resolve_revocation_target(stored: IdentityStore, name: str) -> str:
             )
         return name
     if name.startswith("ASIA"):
-        if _SESSION_KEY_ID_PATTERN.fullmatch(name) is None:
+        if _TEMPORARY_ACCESS_KEY_ID_PATTERN.fullmatch(name) is None:
             raise UsageError(f"{name} is not the access key id of a session", "give all of its 20 characters")
         return name
     if name.startswith(_ACCESS_KEY_AND_PRINCIPAL_ID_PREFIXES):

@@ -16,7 +16,7 @@ from keystead.admin.output.formatting import create_console, create_table, print
 from keystead.core.identities import client_certificates, principals
 from keystead.core.identities.principals import ClientCertificate, Identities, Identity
 from keystead.core.identities.session import format_iso_time
-from keystead.core.keys.kmip import CLIENT_POLICY
+from keystead.core.keys.kmip import IDENTITY_POLICY_FOR_KMIP_CLIENTS
 from keystead.errors import ForbiddenError, FormatError, NotFoundError, UsageError
 from keystead.host.system import HostClock
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
@@ -173,7 +173,9 @@ def _prepare_user(credentials: CredentialStore, arn: str, now: int) -> Identitie
     client_certificates.require_user(user)
     if user.certificates:
         raise ForbiddenError(f"{arn} is already a KMIP client", "to add another certificate, run 'keystead kmip renew'")
-    policies = {_POLICY_NAME: CLIENT_POLICY} | user.inline_policies  # an operator may have narrowed it
+    policies = {
+        _POLICY_NAME: IDENTITY_POLICY_FOR_KMIP_CLIENTS
+    } | user.inline_policies  # an operator may have narrowed it
     return principals.put_identity(
         identities, replace(user, policies=tuple(policies.values()), policy_names=tuple(policies))
     )

@@ -25,7 +25,7 @@ class ServerDescription(msgspec.Struct, frozen=True):
 def describe_server(data: Path) -> ServerDescription:
     """Return the KMIP service's host name, port and certificate, as far as its configuration gives them."""
     configured = production.find_configuration_directory(data)
-    path = (configured or data / RUN_DIRECTORY) / f"{service_names.KMIP}.toml"
+    path = (configured or data / RUN_DIRECTORY) / f"{service_names.KMIP_SERVICE}.toml"
     if not path.exists():
         return ServerDescription()
     configuration = load(path, schema.KmipConfiguration)

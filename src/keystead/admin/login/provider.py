@@ -108,7 +108,7 @@ def build_client_parameters(client: OidcClient) -> dict[str, str]:
 
 def generate_secret(randomness: Randomness) -> str:
     """Return an unguessable state, nonce or PKCE verifier."""
-    return _encode_base64url(randomness.token(32))
+    return _encode_base64url(randomness.generate_bytes(32))
 
 
 def build_code_challenge(verifier: str) -> dict[str, str]:

@@ -44,7 +44,7 @@ class _UncachedMetadataUpdateStore(MetadataUpdateStore):
     For a single object, that is cheaper than first listing the bucket's amendments, and needs no permission to list.
     """
 
-    async def may_exist_for_bucket(self, _bucket: str, /) -> bool:
+    async def bucket_may_have_updates(self, _bucket: str, /) -> bool:
         """Return True, so that every bucket is searched for records of later changes to an object's metadata."""
         return True
 
@@ -87,7 +87,7 @@ async def _decrypt_to_file(name: ObjectName, target: Path, url: str, signer: Sig
         )
         stored_object = await reader.find(name, {})
         stored_object.response.close()
-        with _decrypt_any_data_key(stored_object) as key, _write_atomically(target) as output:
+        with _decrypt_data_key_with_fallback(stored_object) as key, _write_atomically(target) as output:
             async for piece in reader.read_plaintext(stored_object, key, 0, stored_object.size):
                 output.write(piece)
         return stored_object.size
@@ -119,7 +119,7 @@ def _write_atomically(target: Path) -> Iterator[IO[bytes]]:
         raise OperatorError(f"cannot write {target}: {error.strerror}", "choose another file") from None
 
 
-def _decrypt_any_data_key(stored_object: StoredObject) -> Secret:
+def _decrypt_data_key_with_fallback(stored_object: StoredObject) -> Secret:
     """Decrypt an object's data key, trying its encrypted copies from the newest to the oldest.
 
     The newest copy may need KMS key material that a restored backup lacks.

@@ -18,7 +18,7 @@ from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
 from keystead.admin.provision import database_users, production_host, service_files, service_restarts, systemd_units, up
 from keystead.admin.provision.deployment_targets import SystemdTarget
 from keystead.admin.provision.host_options import HostOptions
-from keystead.admin.provision.install_files import resolve_in_root
+from keystead.admin.provision.install_files import prepend_root_directory
 from keystead.admin.provision.storage_setup import ObjectStoreAccess
 from keystead.core.domain.change_request import AddOperator
 from keystead.core.domain.fingerprints import compute_operator_fingerprint
@@ -31,11 +31,11 @@ from keystead.host.config.service_table import SERVICES, SINGLE_INSTANCE_SERVICE
 from keystead.host.config.toml_io import load
 from keystead.host.data_directory import DataDirectory
 from keystead.host.listener import format_url
-from keystead.host.service_permissions import DOMAIN_PERMISSION_BY_SERVICE
+from keystead.host.service_permissions import OPERATOR_PERMISSION_BY_SERVICE
 from keystead.host.terminal import ExitStatus, print_json, print_message
 from keystead.primitives.openssh import OperatorPublicKey
 
-_FRONT_END_DIRECTORY: Final = production.STATE_DIRECTORY / service_names.CRYPTOGRAPHY
+_FRONT_END_DIRECTORY: Final = production.STATE_DIRECTORY / service_names.FRONT_END_SERVICE
 
 
 class ServiceOptions(HostSettings, frozen=True, kw_only=True):
@@ -76,7 +76,7 @@ class _ExistingHost(msgspec.Struct, frozen=True):
     @property
     def front_end(self) -> schema.CryptographyConfiguration:
         """The front end's configuration, which determines how the host serves clients."""
-        return cast("schema.CryptographyConfiguration", self.configurations[service_names.CRYPTOGRAPHY])
+        return cast("schema.CryptographyConfiguration", self.configurations[service_names.FRONT_END_SERVICE])
 
 
 def add_service(service: ServiceOptions, approval: requests.RequestOptions | None, *, as_json: bool) -> int:
@@ -84,7 +84,7 @@ def add_service(service: ServiceOptions, approval: requests.RequestOptions | Non
 
     If the service's signing key must be added to the domain, this also creates the change request for that.
     """
-    service_name, host = service.service_name, _read_host(service.root)
+    service_name, host = service.service_name, _read_host_configuration(service.root)
     options = _build_host_options(host, service)
     dependents = service_restarts.list_dependent_services(service_name, list(host.configurations))
     with production_host.lock_host(options):
@@ -130,20 +130,22 @@ def _list_modules_to_restart_manually(host: _ExistingHost, dependents: list[str]
     return modules if any(getattr(host.configurations[name], "root_slot", "") == "memory" for name in modules) else []
 
 
-def _read_host(root: Path) -> _ExistingHost:
+def _read_host_configuration(root: Path) -> _ExistingHost:
     state, directory = (
-        resolve_in_root(root, production.STATE_DIRECTORY),
-        resolve_in_root(root, production.CONFIGURATION_DIRECTORY),
+        prepend_root_directory(root, production.STATE_DIRECTORY),
+        prepend_root_directory(root, production.CONFIGURATION_DIRECTORY),
     )
     if (
         DataDirectory(state).read_installation() is None
-        or not (directory / f"{service_names.CRYPTOGRAPHY}.toml").exists()
+        or not (directory / f"{service_names.FRONT_END_SERVICE}.toml").exists()
     ):
         raise NotFoundError(f"there is no production host in {root}", "set one up with keystead init")
     if root == Path("/") and not systemd_units.are_units_installed():
         raise ForbiddenError("this host has no systemd units", "see docs/how-to/containers.md for containers")
     types = {
-        service.name: service.schema for service in SINGLE_INSTANCE_SERVICES if service.name != service_names.DATABASE
+        service.name: service.schema
+        for service in SINGLE_INSTANCE_SERVICES
+        if service.name != service_names.DATABASE_AGENT_SERVICE
     }
     types |= dict.fromkeys(service_names.read_module_list(state), schema.ModuleConfiguration)
     paths = {service_name: directory / f"{service_name}.toml" for service_name in types}
@@ -151,7 +153,7 @@ def _read_host(root: Path) -> _ExistingHost:
         service_name: load(path, types[service_name]) for service_name, path in paths.items() if path.exists()
     }
     domain = read_domain(DomainDocumentLocation(data=state)).state
-    name = _find_host_name(state, domain) or getattr(configurations.get(service_names.COORDINATOR), "name", "")
+    name = _find_host_name(state, domain) or getattr(configurations.get(service_names.COORDINATOR_SERVICE), "name", "")
     return _ExistingHost(root, state, name, configurations, domain, endpoint.read_endpoint(state))
 
 
@@ -160,7 +162,7 @@ def _find_host_name(state: Path, domain: DomainState) -> str:
 
     The name is found through the public key of the ``link`` service, which connects this host to the others.
     """
-    path = state / f"{service_names.locate_operator_key(service_names.LINK)}.pub"
+    path = state / f"{service_names.locate_operator_key(service_names.HOST_LINK_SERVICE)}.pub"
     if not path.exists():
         return ""
     link = domain.find_operator(
@@ -186,11 +188,11 @@ def _build_host_options(host: _ExistingHost, service: ServiceOptions) -> HostOpt
         port=front_end.port,
         tls_cert=None if is_generated else certificate,
         tls_key=None if is_generated else key,
-        tls_names=tuple(up.read_certificate_names(resolve_in_root(host.root, production.CERTIFICATE_FILE)))
+        tls_names=tuple(up.read_certificate_names(prepend_root_directory(host.root, production.CERTIFICATE_FILE)))
         if is_generated
         else (),
         object_store=service.object_store,
-        identity=service.service_name == service_names.IDENTITY,
+        identity=service.service_name == service_names.IDENTITY_SERVICE,
         identity_tls_cert=service.identity_tls_cert,
         identity_tls_key=service.identity_tls_key,
         **service.select_changed_settings(),
@@ -202,7 +204,11 @@ def _plan_configurations(
 ) -> tuple[production.ProductionSettings, dict[str, msgspec.Struct]]:
     """Return the host's settings with the new service, and the configurations to write; raises OperatorError."""
     service_name, front_end, region = service.service_name, host.front_end, host.front_end.regions[0]
-    storage = None if service_name == service_names.STORAGE else host.configurations.get(service_names.STORAGE)
+    storage = (
+        None
+        if service_name == service_names.STORAGE_SERVICE
+        else host.configurations.get(service_names.STORAGE_SERVICE)
+    )
     previous_settings = production.ProductionSettings(
         domain=region.domain,
         region=region.region,
@@ -214,19 +220,21 @@ def _plan_configurations(
         known_as=urlsplit(host.endpoints.url).hostname or "localhost",
         object_store=getattr(storage, "object_store", None),
     )
-    if service_name == service_names.KEY_STORES:
+    if service_name == service_names.KEY_STORE_SERVICE:
         _check_key_store_backends(host.root)
     settings = replace(
         previous_settings,
         object_store=previous_settings.object_store if service.object_store is None else service.object_store.url,
-        identity=production_host.choose_identity_certificate(options) if options.identity else None,
-        events=service_name == service_names.EVENTS,
-        key_stores=production.KEY_STORE_BACKENDS_FILE if service_name == service_names.KEY_STORES else None,
+        identity=production_host.choose_identity_service_certificate(options) if options.identity else None,
+        events=service_name == service_names.EVENT_READER_SERVICE,
+        key_stores=production.KEY_STORE_BACKENDS_FILE if service_name == service_names.KEY_STORE_SERVICE else None,
         **service.select_changed_settings(),
     )
-    desired = added_service.configure_added_service(service_name, host.configurations, previous_settings, settings)
+    desired = added_service.configure_host_for_new_service(
+        service_name, host.configurations, previous_settings, settings
+    )
     if SERVICES[service_name].uses_database:
-        if service_name != service_names.STORAGE:  # only that service shares the front end's key stores
+        if service_name != service_names.STORAGE_SERVICE:  # only that service shares the front end's key stores
             region = replace(region, key_stores="", remote_key_stores=[], events="", remote_events=[])
         repository = _plan_database_access(host, service_name)[0]
         desired[service_name] = replace(desired[service_name], regions=[replace(region, repository=repository)])
@@ -236,7 +244,7 @@ def _plan_configurations(
 
 
 def _check_key_store_backends(root: Path) -> None:
-    path = resolve_in_root(root, production.KEY_STORE_BACKENDS_FILE)
+    path = prepend_root_directory(root, production.KEY_STORE_BACKENDS_FILE)
     if not path.exists():
         raise NotFoundError(
             f"there is no file {path}",
@@ -286,7 +294,7 @@ def _write_secrets(host: _ExistingHost, service_name: str, options: HostOptions)
         service_files.ensure_tls_server_certificate(host.root, service_name, names)
     if options.identity and options.tls_names and options.identity_tls_cert is None:
         service_files.ensure_identity_certificate(host.root, options.tls_names)
-    if service_name not in DOMAIN_PERMISSION_BY_SERVICE and not SERVICES[service_name].publishes_key:
+    if service_name not in OPERATOR_PERMISSION_BY_SERVICE and not SERVICES[service_name].publishes_key:
         return None
     public_key = service_files.ensure_operator_key(host.root, service_name)
     if SERVICES[service_name].publishes_key:
@@ -304,7 +312,7 @@ def _grant_database_access(host: _ExistingHost, service_name: str) -> None:
 
 def _copy_if_missing(host: _ExistingHost, source: Path, service_name: str, name: str) -> None:
     if not (host.state / service_name / name).exists():
-        content = files.read_service_file(resolve_in_root(host.root, source))
+        content = files.read_service_file(prepend_root_directory(host.root, source))
         service_files.write_private_file(host.root, service_name, name, content)
 
 
@@ -312,7 +320,7 @@ def _add_service_endpoint(
     endpoints: endpoint.Endpoint, service_name: str, settings: production.ProductionSettings
 ) -> endpoint.Endpoint:
     """Add the URL of a new service to the endpoints that ``keystead env`` and ``keystead status`` use."""
-    if service_name == service_names.STORAGE and not endpoints.storage:
+    if service_name == service_names.STORAGE_SERVICE and not endpoints.storage:
         return replace(endpoints, storage=format_url(settings.known_as, production.STORAGE_PORT, settings.tls_cert))
     if (identity := settings.identity) is not None and not endpoints.identity:
         return replace(endpoints, identity=format_url(identity.known_as, production.IDENTITY_PORT, identity.tls_cert))
@@ -329,7 +337,7 @@ def _request_service_key_approval(
     operator = Operator.from_public_key(
         f"{host.name}-{service_name}" if host.name else service_name,
         public_key,
-        frozenset({DOMAIN_PERMISSION_BY_SERVICE[service_name]}),
+        frozenset({OPERATOR_PERMISSION_BY_SERVICE[service_name]}),
     )
     fingerprint = compute_operator_fingerprint(operator)
     print_message(f"the key of {operator.name} has the fingerprint {fingerprint}; it works once a quorum approves it")

@@ -15,8 +15,8 @@ from keystead.admin.provision import database_users, systemd_units
 from keystead.admin.provision.host_options import HostOptions
 from keystead.bootstrap.runtime import service_config
 from keystead.core.protocols.introductions import (
-    DATABASE_CLIENT_USER,
     HOST_ANNOUNCEMENT_CODEC,
+    POSTGRESQL_USER_NAME,
     SERVER_CERTIFICATE_COMMON_NAME,
     Address,
     DatabaseHostAnnouncement,
@@ -46,7 +46,7 @@ INSTALL_PACKAGES_COMMAND: Final = (
 INSTALL_PATRONI_COMMAND: Final = "deploy/systemd/install patroni"
 DATABASE_SERVER_UNIT: Final = "keystead-database-server.service"
 DATABASE_SYSTEMD_UNITS: Final = ("keystead-database.service", DATABASE_SERVER_UNIT)
-DATABASE_AGENT_CONFIG_FILE: Final = production.CONFIGURATION_DIRECTORY / f"{service_names.DATABASE}.toml"
+DATABASE_AGENT_CONFIG_FILE: Final = production.CONFIGURATION_DIRECTORY / f"{service_names.DATABASE_AGENT_SERVICE}.toml"
 """Only hosts with a database server have this file."""
 STARTUP_TIMEOUT_SECONDS: Final = 120.0
 """How long a new database may take to accept connections."""
@@ -87,10 +87,10 @@ def set_up_server(incoming: Path, domain: str, options: HostOptions, *, is_first
     On the first host, also start the server and wait until it accepts connections.
     """
     prepared = incoming / _STAGING_DIRECTORY
-    if not (builtin_database.STATE_DIRECTORY / files.HOST_ANNOUNCEMENT_FILE).exists():
+    if not (builtin_database.STATE_DIRECTORY / files.OWN_ADDRESS_AND_CERTIFICATES_FILE).exists():
         _create_server_files(incoming, DomainId(bytes.fromhex(domain)), options, is_first=is_first)
         database_users.discard_certificates()
-        (prepared / service_names.DATABASE).rename(
+        (prepared / service_names.DATABASE_AGENT_SERVICE).rename(
             builtin_database.STATE_DIRECTORY
         )  # systemd gives it to the unit's user
         fsync_directory(builtin_database.STATE_DIRECTORY.parent)
@@ -110,25 +110,28 @@ def set_up_server(incoming: Path, domain: str, options: HostOptions, *, is_first
     if is_first:
         systemd_units.reload_systemd()
         systemd_units.run_command("systemctl", "start", *DATABASE_SYSTEMD_UNITS)
-        asyncio.run(_wait_until_usable(builtin_database.build_client_url(incoming / service_names.COORDINATOR)))
+        asyncio.run(_wait_until_usable(builtin_database.build_client_url(incoming / service_names.COORDINATOR_SERVICE)))
 
 
 def _create_server_files(incoming: Path, domain: DomainId, options: HostOptions, *, is_first: bool) -> None:
     coordinator = service_config.load_operator_identity(
-        str(incoming / service_names.locate_operator_key(service_names.COORDINATOR))
+        str(incoming / service_names.locate_operator_key(service_names.COORDINATOR_SERVICE))
     )
     address, organization = _parse_server_address(options), coordinator.operator.hex()
     server, server_key = pinned_certificates.generate(organization, SERVER_CERTIFICATE_COMMON_NAME, (address, LOOPBACK))
-    client, client_key = pinned_certificates.generate(organization, DATABASE_CLIENT_USER)
+    client, client_key = pinned_certificates.generate(organization, POSTGRESQL_USER_NAME)
     for service in list_database_clients(options):
         HostDisk(incoming / service).write(builtin_database.CLIENT_CERTIFICATE_FILE, client + client_key)
-    disk = HostDisk(incoming / _STAGING_DIRECTORY / service_names.DATABASE)
+    disk = HostDisk(incoming / _STAGING_DIRECTORY / service_names.DATABASE_AGENT_SERVICE)
     disk.write(files.SERVER_CERTIFICATE_FILE, server)
     disk.write(files.SERVER_PRIVATE_KEY_FILE, server_key)
     if is_first:
         disk.write(files.FORCE_NEW_CLUSTER_MARKER_FILE, b"")
     introduction = DatabaseHostAnnouncement(domain, coordinator.operator, options.name, address, server, client)
-    disk.write(files.HOST_ANNOUNCEMENT_FILE, HOST_ANNOUNCEMENT_CODEC.encode(introduction, coordinator.key.sign_ed25519))
+    disk.write(
+        files.OWN_ADDRESS_AND_CERTIFICATES_FILE,
+        HOST_ANNOUNCEMENT_CODEC.encode(introduction, coordinator.key.sign_ed25519),
+    )
 
 
 def _build_agent_configuration() -> schema.DatabaseConfiguration:
@@ -139,9 +142,9 @@ def _build_agent_configuration() -> schema.DatabaseConfiguration:
         sockets=str(builtin_database.SOCKET_DIRECTORY),
         domain_directory=str(production.DOMAIN_DIRECTORY),
         hosts=str(production.HOSTS_FILE),
-        listen=production.format_socket_address(service_names.DATABASE),
+        listen=production.format_socket_address(service_names.DATABASE_AGENT_SERVICE),
         group_may_connect=True,
-        monitoring=production.format_monitoring_address(service_names.DATABASE),
+        monitoring=production.format_monitoring_address(service_names.DATABASE_AGENT_SERVICE),
     )
 
 

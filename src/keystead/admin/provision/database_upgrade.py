@@ -19,7 +19,7 @@ from keystead.core.database_health import (
     Standing,
     classify_servers,
     find_host_by_server_state,
-    is_safe_patroni,
+    is_patroni_version_failover_safe,
 )
 from keystead.core.protocols.introductions import HOST_ANNOUNCEMENT_CODEC
 from keystead.errors import ForbiddenError, PeerUnavailable, UnreachableError
@@ -42,7 +42,7 @@ class PatroniClusterClient:
         paths = (configuration.directory, configuration.public_directory, configuration.sockets, configuration.programs)
         self._folders = files.DatabaseDirectories(*map(Path, paths))
         disk = HostDisk(self._folders.own)
-        self._own = HOST_ANNOUNCEMENT_CODEC.decode(disk.read(files.HOST_ANNOUNCEMENT_FILE) or b"")
+        self._own = HOST_ANNOUNCEMENT_CODEC.decode(disk.read(files.OWN_ADDRESS_AND_CERTIFICATES_FILE) or b"")
         self._hosts = [self._own, *(host.introduction for host in files.read_accepted_hosts(disk).hosts)]
         self.own_name = self._own.name
 
@@ -69,7 +69,9 @@ def require_upgradable_server() -> None:
     cluster = PatroniClusterClient()
     statuses = cluster.fetch_statuses()
     own = statuses.pop(cluster.own_name, None)
-    unsafe = sorted(host for host, status in statuses.items() if not is_safe_patroni(status.patroni.version))
+    unsafe = sorted(
+        host for host, status in statuses.items() if not is_patroni_version_failover_safe(status.patroni.version)
+    )
     if own is not None and own.is_primary and unsafe:
         raise ForbiddenError(
             f"this host is the database primary, and the standbys on {', '.join(unsafe)} run "

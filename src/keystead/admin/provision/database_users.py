@@ -1,7 +1,7 @@
 """Issues the client certificates with which this host's services log in to the built-in PostgreSQL cluster.
 
-Each service has its own database user. The services in ``REQUIRED_DATABASE_SERVICES`` get a certificate even if the
-host does not run them.
+Each service has its own database user. The services in ``SERVICES_THAT_ALWAYS_NEED_DATABASE_USER`` get a certificate
+even if the host does not run them.
 """
 
 import os
@@ -24,7 +24,7 @@ def issue_missing_certificates(services: Collection[str] = ()) -> None:
 
     This covers ``services``, and the services that always need the database.
     """
-    introduction = HostDisk(builtin_database.STATE_DIRECTORY).read(files.HOST_ANNOUNCEMENT_FILE)
+    introduction = HostDisk(builtin_database.STATE_DIRECTORY).read(files.OWN_ADDRESS_AND_CERTIFICATES_FILE)
     if introduction is None:
         return
     organization = HOST_ANNOUNCEMENT_CODEC.decode(introduction).signer.hex()
@@ -33,14 +33,14 @@ def issue_missing_certificates(services: Collection[str] = ()) -> None:
         builtin_database.PUBLIC_DIRECTORY / service_users.CREDENTIALS_DIRECTORY
     ) as directory:
         os.fchmod(directory, 0o755)  # each key has a mode of its own
-        for service in sorted({*service_users.REQUIRED_DATABASE_SERVICES, *services}):
+        for service in sorted({*service_users.SERVICES_THAT_ALWAYS_NEED_DATABASE_USER, *services}):
             if not service_users.locate_certificate(builtin_database.PUBLIC_DIRECTORY, service).exists():
                 _issue_certificate(service, organization, directory)
 
 
 def discard_certificates() -> None:
     """Delete the client certificates for this host's previous database server, which a new server would reject."""
-    (builtin_database.PUBLIC_DIRECTORY / service_users.SERVICE_USERS_ACTIVE_MARKER_FILE).unlink(missing_ok=True)
+    (builtin_database.PUBLIC_DIRECTORY / service_users.FLAG_FILE_FOR_PER_SERVICE_USERS).unlink(missing_ok=True)
     shutil.rmtree(builtin_database.PUBLIC_DIRECTORY / service_users.CREDENTIALS_DIRECTORY, ignore_errors=True)
 
 
@@ -55,5 +55,5 @@ def _issue_certificate(service: str, organization: str, directory: int) -> None:
         HostDisk(staging, public=True).write(public_name, certificate)
         shutil.chown(staging / private_name, production.describe_state_directory(service).user)
         for file_name in (private_name, public_name):
-            open_directories.move_into(directory, staging / file_name, file_name)
+            open_directories.move_file_into_directory(directory, staging / file_name, file_name)
             os.fsync(directory)

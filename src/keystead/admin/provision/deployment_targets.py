@@ -20,7 +20,7 @@ from keystead.host.config import production, toml_io
 from keystead.host.config.service_table import SERVICES, select_tls_servers
 from keystead.host.data_directory import Installation
 from keystead.host.listener import format_url
-from keystead.host.service_permissions import DOMAIN_PERMISSION_BY_SERVICE
+from keystead.host.service_permissions import OPERATOR_PERMISSION_BY_SERVICE
 from keystead.host.system import HostClock, HostDisk
 from keystead.persistence import sqlite
 from keystead.persistence.copying import move_to_postgresql
@@ -40,8 +40,8 @@ _NETWORK_DROP_IN: Final = """\
 PrivateNetwork=no
 RestrictAddressFamilies=AF_INET AF_INET6
 """
-_ARCHIVE_DROP_IN_PATH: Final = "/etc/systemd/system/keystead-audit.service.d/archive.conf"
-_ARCHIVE_DROP_IN: Final = """\
+_ARCHIVER_SYSTEMD_OVERRIDE_PATH: Final = "/etc/systemd/system/keystead-audit.service.d/archive.conf"
+_ARCHIVER_SYSTEMD_OVERRIDE: Final = """\
 # The archiver may write to these directories, and waits for their file systems.
 [Unit]
 RequiresMountsFor={directories}
@@ -62,9 +62,11 @@ class DeploymentTarget(ABC):
     metrics_host = "127.0.0.1"
     """Address on which the metrics exporter listens."""
 
-    def read_accounts(self, root: Path) -> production.UnixAccounts:  # noqa: ARG002 - only systemd uses the host's accounts
+    def read_accounts(self, root: Path) -> production.UnixUsersAndGroups:  # noqa: ARG002 - only systemd uses the host's accounts
         """Return the users and groups that own the files; raises NotFoundError."""
-        return production.UnixAccounts(production.CONTAINER_USER_AND_GROUP_IDS, production.CONTAINER_USER_AND_GROUP_IDS)
+        return production.UnixUsersAndGroups(
+            production.CONTAINER_USER_AND_GROUP_IDS, production.CONTAINER_USER_AND_GROUP_IDS
+        )
 
     def choose_module_count(self, devices: int, core_setting: int, minimum: int) -> int:  # noqa: ARG002 - only systemd uses both
         """Return the number of security modules for a new host.
@@ -90,7 +92,7 @@ class DeploymentTarget(ABC):
         asyncio.run(move_to_postgresql(source, url))
 
     @abstractmethod
-    def install_host(
+    def write_deployment_files(
         self, incoming: Path, installation: Installation, settings: production.ProductionSettings, options: HostOptions
     ) -> ProvisionedHost:
         """Move the files of a temporary data directory to their final locations, and write the configuration."""
@@ -99,14 +101,14 @@ class DeploymentTarget(ABC):
 class _SingleHostTarget(DeploymentTarget):
     """A target whose services share the file system of one host."""
 
-    def install_host(
+    def write_deployment_files(
         self, incoming: Path, installation: Installation, settings: production.ProductionSettings, options: HostOptions
     ) -> ProvisionedHost:
         """Move the files of a temporary data directory to their final locations, and write the configuration."""
         modules, state = tuple(settings.modules), options.state_directory
         operators = {
-            service: options.name if service == service_names.LINK else service
-            for service in DOMAIN_PERMISSION_BY_SERVICE
+            service: options.name if service == service_names.HOST_LINK_SERVICE else service
+            for service in OPERATOR_PERMISSION_BY_SERVICE
             if SERVICES[service].enabled_by and SERVICES[service].is_enabled(options)
         }
         services_with_new_keys = [
@@ -124,7 +126,9 @@ class _SingleHostTarget(DeploymentTarget):
         endpoints = _build_endpoints(options, settings)
         install_files.link_data_directory(state, modules, endpoints)
         # This URL uses the authentication service's password file, because some commands run as that user.
-        repository = None if settings.database is None else settings.locate_repository(service_names.AUTHENTICATION)
+        repository = (
+            None if settings.database is None else settings.locate_repository(service_names.AUTHENTICATION_SERVICE)
+        )
         # Written last: from now on, the host is complete.
         HostDisk(state, public=True).write(
             str(data_directory.INSTALLATION_FILE),
@@ -132,11 +136,11 @@ class _SingleHostTarget(DeploymentTarget):
         )
         next_commands = self.list_start_commands(settings) if options.root == Path("/") and not options.start else []
         for service in services_with_new_keys:
-            permission = str(DOMAIN_PERMISSION_BY_SERVICE[service].name).lower()
+            permission = str(OPERATOR_PERMISSION_BY_SERVICE[service].name).lower()
             key = production.STATE_DIRECTORY / f"{service_names.locate_operator_key(service)}.pub"
             request = ("domain", "request", "add-operator", operators[service], key, "--permission", permission)
             next_commands.append(formatting.format_command(*request, data=production.STATE_DIRECTORY))
-        configured = install_files.resolve_in_root(options.root, production.CONFIGURATION_DIRECTORY)
+        configured = install_files.prepend_root_directory(options.root, production.CONFIGURATION_DIRECTORY)
         return ProvisionedHost(installation, endpoints.url, configured, state, next_commands)
 
     @abstractmethod
@@ -154,7 +158,7 @@ class SystemdTarget(_SingleHostTarget):
     allows_host_libraries = True
     has_units = True
 
-    def read_accounts(self, root: Path) -> production.UnixAccounts:
+    def read_accounts(self, root: Path) -> production.UnixUsersAndGroups:
         """Read the Unix users and groups from ``etc/passwd`` and ``etc/group`` under the directory ``root``.
 
         Raises NotFoundError if these files are missing.
@@ -196,13 +200,17 @@ class SystemdTarget(_SingleHostTarget):
     def finish_setup(self, options: HostOptions, settings: production.ProductionSettings) -> None:
         """Write the drop-in files that give units access to the database and the archives."""
         if settings.database is not None and _is_remote_database(settings.database):
-            for service in (service_names.COORDINATOR, service_names.AUTHENTICATION):
+            for service in (service_names.COORDINATOR_SERVICE, service_names.AUTHENTICATION_SERVICE):
                 _write_drop_in(options.root, _NETWORK_DROP_IN_PATH.format(name=service), _NETWORK_DROP_IN)
         directories = " ".join(
             _quote_for_systemd(destination) for destination in options.audit_archives if "://" not in destination
         )
         if directories:
-            _write_drop_in(options.root, _ARCHIVE_DROP_IN_PATH, _ARCHIVE_DROP_IN.format(directories=directories))
+            _write_drop_in(
+                options.root,
+                _ARCHIVER_SYSTEMD_OVERRIDE_PATH,
+                _ARCHIVER_SYSTEMD_OVERRIDE.format(directories=directories),
+            )
         if options.root == Path("/"):
             systemd_units.reload_systemd()
 
@@ -271,18 +279,18 @@ class KubernetesTarget(DeploymentTarget):
         This command cannot move keys, because the new database may be reachable only from the pods. The coordinator
         creates the tables when it starts.
         """
-        require_no_keys(source)
+        require_database_without_keys(source)
 
-    def install_host(
+    def write_deployment_files(
         self, incoming: Path, installation: Installation, settings: production.ProductionSettings, options: HostOptions
     ) -> ProvisionedHost:
         """Write the Kubernetes objects to one file, instead of installing files on a host."""
         settings = _renumber_modules(incoming, settings)
         if settings.audit_archives:
-            (incoming / service_names.AUDIT).mkdir(exist_ok=True)
+            (incoming / service_names.AUDIT_ARCHIVER_SERVICE).mkdir(exist_ok=True)
             load_or_create_operator_key(
-                incoming / service_names.locate_operator_key(service_names.AUDIT),
-                service_names.AUDIT,
+                incoming / service_names.locate_operator_key(service_names.AUDIT_ARCHIVER_SERVICE),
+                service_names.AUDIT_ARCHIVER_SERVICE,
                 SystemRandomness(),
             )
         secret_names = [
@@ -352,14 +360,14 @@ def _check_database_files(database: str, root: Path) -> None:
                     f"{path} is relative, but the services run in another directory",
                     f"give an absolute path as {option}",
                 )
-            if not install_files.resolve_in_root(root, path).exists():
+            if not install_files.prepend_root_directory(root, path).exists():
                 raise NotFoundError(
                     f"there is no file {path}, but the database URL refers to it",
                     "copy the file to that path, or correct the URL",
                 )
 
 
-def require_no_keys(repository: Path) -> None:
+def require_database_without_keys(repository: Path) -> None:
     """Raise ForbiddenError if a SQLite database contains keys.
 
     Without keys, the coordinator can rebuild the database from the domain's documents.
@@ -378,7 +386,7 @@ def _build_endpoints(options: HostOptions, settings: production.ProductionSettin
         format_url(known_as, options.port, certificate),
         settings.region,
         options.host,
-        endpoint.PER_SERVICE_ISOLATION,
+        endpoint.SEPARATE_UNIX_USERS_MODE,
         storage="" if settings.object_store is None else format_url(known_as, production.STORAGE_PORT, certificate),
         identity="" if identity is None else format_url(identity.known_as, production.IDENTITY_PORT, certificate),
     )
@@ -386,7 +394,7 @@ def _build_endpoints(options: HostOptions, settings: production.ProductionSettin
 
 def _write_configurations(options: HostOptions, settings: production.ProductionSettings) -> None:
     """Write the missing configuration files. Existing ones are left alone, because they may have been edited."""
-    directory = install_files.resolve_in_root(options.root, production.CONFIGURATION_DIRECTORY)
+    directory = install_files.prepend_root_directory(options.root, production.CONFIGURATION_DIRECTORY)
     directory.mkdir(mode=0o755, parents=True, exist_ok=True)
     directory.chmod(0o755)
     for service, content in production.build_configurations(settings).items():
@@ -399,7 +407,7 @@ def _quote_for_systemd(path: str) -> str:
 
 
 def _write_drop_in(root: Path, location: str, text: str) -> None:
-    path = install_files.resolve_in_root(root, Path(location))
+    path = install_files.prepend_root_directory(root, Path(location))
     path.parent.mkdir(mode=0o755, parents=True, exist_ok=True)
     path.parent.chmod(0o755)
     _write_if_missing(path, text)

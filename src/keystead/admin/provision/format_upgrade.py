@@ -14,16 +14,16 @@ from keystead.admin.output.formatting import create_console, create_table, forma
 from keystead.core.format_level import MAX_SUPPORTED_FORMAT_LEVEL, VERSION_BY_LEVEL
 from keystead.core.protocols.coordination import FormatLevelStatus
 from keystead.host.data_directory import DOMAIN_DIRECTORY, REGIONS_DIRECTORY, DataDirectory, locate_repository
-from keystead.host.endpoint import is_managed_by_up_command
-from keystead.host.service_names import COORDINATOR, format_socket_address
+from keystead.host.endpoint import is_development_data_directory
+from keystead.host.service_names import COORDINATOR_SERVICE, format_socket_address
 from keystead.host.system import HostDisk
 from keystead.host.terminal import ExitStatus, confirm, print_json, print_lines
 from keystead.persistence import engine
-from keystead.persistence.domain_directory import read_format_level
+from keystead.persistence.domain_directory import read_data_format_level
 from keystead.transport.clients.coordinator_client import fetch_format_levels
 from keystead.transport.unix import UnixNetwork
 
-_FORMAT_LEVEL_FILE_TIMEOUT_SECONDS: Final = 5.0
+_MAX_WAIT_FOR_COORDINATOR_SECONDS: Final = 5.0
 """How long to wait for the coordinator to write the level to the domain directory, which it does once a second."""
 _POLL_INTERVAL_SECONDS: Final = 0.05
 
@@ -78,8 +78,8 @@ def _wait_for_format_level_file(level: int) -> None:
 
     The level is in force even if the wait times out.
     """
-    deadline = time.monotonic() + _FORMAT_LEVEL_FILE_TIMEOUT_SECONDS
-    while read_format_level(HostDisk(DOMAIN_DIRECTORY)) < level and time.monotonic() < deadline:
+    deadline = time.monotonic() + _MAX_WAIT_FOR_COORDINATOR_SECONDS
+    while read_data_format_level(HostDisk(DOMAIN_DIRECTORY)) < level and time.monotonic() < deadline:
         time.sleep(_POLL_INTERVAL_SECONDS)
 
 
@@ -90,7 +90,7 @@ def _prevent_rollback(level: int) -> None:
     """
     directory = DataDirectory(Path())
     installation = directory.read_installation()
-    if installation is not None and installation.format_level < level and is_managed_by_up_command(directory.path):
+    if installation is not None and installation.format_level < level and is_development_data_directory(directory.path):
         directory.replace_installation_record(replace(installation, format_level=level))
 
 
@@ -129,7 +129,7 @@ def _is_new_coordinator_running() -> bool:
     """
     try:
         return (
-            asyncio.run(fetch_format_levels(UnixNetwork(), format_socket_address(COORDINATOR))).newest
+            asyncio.run(fetch_format_levels(UnixNetwork(), format_socket_address(COORDINATOR_SERVICE))).newest
             >= MAX_SUPPORTED_FORMAT_LEVEL
         )
     except errors.PeerUnavailable:
@@ -138,7 +138,7 @@ def _is_new_coordinator_running() -> bool:
 
 def _query_format_levels(raise_to: int | None = None) -> FormatLevelStatus:
     try:
-        return asyncio.run(fetch_format_levels(UnixNetwork(), format_socket_address(COORDINATOR), raise_to))
+        return asyncio.run(fetch_format_levels(UnixNetwork(), format_socket_address(COORDINATOR_SERVICE), raise_to))
     except errors.PeerUnavailable as error:
         raise errors.UnreachableError(
             f"the coordinator is not responding: {error}",

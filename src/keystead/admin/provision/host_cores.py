@@ -6,7 +6,7 @@ from typing import Final
 
 import msgspec
 
-from keystead.admin.provision.install_files import resolve_in_root
+from keystead.admin.provision.install_files import prepend_root_directory
 from keystead.core.text import decode_text
 from keystead.errors import NotFoundError
 from keystead.host import cores, service_names
@@ -17,7 +17,7 @@ from keystead.host.system import HostDisk
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
 
 _CONFIG_SCHEMA_BY_SERVICE: Final = {
-    name: SERVICES[name].schema for name in (service_names.AUTHENTICATION, service_names.CRYPTOGRAPHY)
+    name: SERVICES[name].schema for name in (service_names.AUTHENTICATION_SERVICE, service_names.FRONT_END_SERVICE)
 }
 _CORES_SETTING_PATTERN: Final = re.compile(r"^cores[ \t]*=.*$", re.MULTILINE)
 _FIRST_TOML_SETTING_PATTERN: Final = re.compile(r"^(?![#\s])", re.MULTILINE)
@@ -37,7 +37,7 @@ class CpuCoresReport(msgspec.Struct, frozen=True):
 
 def set_cores(root: Path, number: int, *, as_json: bool) -> int:
     """Set ``cores`` in the configuration of both services, and leave all other lines unchanged."""
-    directory = resolve_in_root(root, production.CONFIGURATION_DIRECTORY)
+    directory = prepend_root_directory(root, production.CONFIGURATION_DIRECTORY)
     files = {
         directory / f"{service}.toml": schema_type
         for service, schema_type in _CONFIG_SCHEMA_BY_SERVICE.items()
@@ -47,7 +47,7 @@ def set_cores(root: Path, number: int, *, as_json: bool) -> int:
         raise NotFoundError(f"there is no configuration in {directory}", "set up a host with keystead init")
     for file, schema_type in files.items():
         load(file, schema_type)  # so that none is changed if one is damaged
-    changed = [str(file) for file in files if _update_file(file, number)]
+    changed = [str(file) for file in files if _set_cores_in_config_file(file, number)]
     effective_cores = cores.resolve_core_count(number)
     report = CpuCoresReport(
         number,
@@ -66,7 +66,7 @@ def set_cores(root: Path, number: int, *, as_json: bool) -> int:
     return ExitStatus.DONE
 
 
-def _update_file(file: Path, number: int) -> bool:
+def _set_cores_in_config_file(file: Path, number: int) -> bool:
     """Set ``cores`` in one file, and return whether the file changed."""
     before = decode_text(file.read_bytes())
     after = replace_cores_field(before, number)

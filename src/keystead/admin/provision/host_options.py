@@ -54,7 +54,7 @@ class HostOptions(HostSettings, frozen=True, kw_only=True):
             if server.tls_cert is None:
                 names = self.tls_names
                 if self.tls_cert is not None:
-                    names = up.read_certificate_names(install_files.resolve_in_root(self.root, self.tls_cert))
+                    names = up.read_certificate_names(install_files.prepend_root_directory(self.root, self.tls_cert))
                 # Other containers and pods reach the service by this name.
                 alias = () if self.layout == production.DeploymentLayout.SYSTEMD else (pods.format_host_name(service),)
                 chosen = up.choose_certificate_names(server, self.host, names)
@@ -64,7 +64,7 @@ class HostOptions(HostSettings, frozen=True, kw_only=True):
     @property
     def state_directory(self) -> Path:
         """The directory that operator commands use as their data directory."""
-        return install_files.resolve_in_root(self.root, production.STATE_DIRECTORY)
+        return install_files.prepend_root_directory(self.root, production.STATE_DIRECTORY)
 
 
 class ProvisionedHost(msgspec.Struct, frozen=True):

@@ -28,7 +28,7 @@ from keystead.host.data_directory import INSTALLATION_FILE
 from keystead.host.endpoint import fetch_component_health, read_endpoint
 from keystead.host.system import HostDisk
 from keystead.host.terminal import ExitStatus, print_json, print_message
-from keystead.persistence.domain_directory import read_format_level
+from keystead.persistence.domain_directory import read_data_format_level
 
 PREVIOUS_UNITS_DIRECTORY: Final = production.STATE_DIRECTORY / "former-units"
 """Holds copies of the units from before the upgrade."""
@@ -39,8 +39,17 @@ COMMAND_SYMLINK: Final = Path("/usr/local/bin/keystead")
 RESTART_TIMEOUT_SECONDS: Final = 120.0
 _POLL_INTERVAL_SECONDS: Final = 0.2
 _KEYS_UNUSABLE_MESSAGE: Final = "leaves keys unusable"
-_SERVICES_UPGRADED_FIRST: Final = (service_names.COORDINATOR, service_names.AUTHENTICATION, service_names.KEY_STORES)
-_SERVICES_UPGRADED_LAST: Final = (service_names.CRYPTOGRAPHY, service_names.STORAGE, service_names.DEVICE, "module")
+_SERVICES_UPGRADED_FIRST: Final = (
+    service_names.COORDINATOR_SERVICE,
+    service_names.AUTHENTICATION_SERVICE,
+    service_names.KEY_STORE_SERVICE,
+)
+_SERVICES_UPGRADED_LAST: Final = (
+    service_names.FRONT_END_SERVICE,
+    service_names.STORAGE_SERVICE,
+    service_names.HSM_SERVICE_PREFIX,
+    "module",
+)
 """Modules come last, so that front ends already understand their new responses. Unlisted services precede these."""
 _UNIT_NAME_PATTERN: Final = re.compile(r"keystead-[a-z]+(@[0-9]+)?\.service")
 _EXEC_START_PATTERN: Final = re.compile(r"^ExecStart=(\S+)", re.MULTILINE)
@@ -66,7 +75,9 @@ def sort_units_for_upgrade(names: Iterable[str]) -> list[str]:
         # Each module is restarted right after its device service.
         return (
             2,
-            min(_SERVICES_UPGRADED_LAST.index(service), _SERVICES_UPGRADED_LAST.index(service_names.DEVICE)),
+            min(
+                _SERVICES_UPGRADED_LAST.index(service), _SERVICES_UPGRADED_LAST.index(service_names.HSM_SERVICE_PREFIX)
+            ),
             number * 2 + (service == "module"),
         )
 
@@ -174,7 +185,7 @@ def _restore_previous_units() -> dict[str, str]:
 
 def _check_rollback_possible(program: str) -> None:
     """Raise ForbiddenError if the older ``program`` cannot read the data formats that a finished upgrade enabled."""
-    needed = VERSION_BY_LEVEL.get(read_format_level(HostDisk(production.DOMAIN_DIRECTORY)), keystead.__version__)
+    needed = VERSION_BY_LEVEL.get(read_data_format_level(HostDisk(production.DOMAIN_DIRECTORY)), keystead.__version__)
     version = systemd_units.run_command(program, "--version").split()[-1]
     if _parse_version(version) < _parse_version(needed):
         raise ForbiddenError(

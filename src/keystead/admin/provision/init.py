@@ -12,7 +12,7 @@ from keystead.admin.provision import production_host
 from keystead.admin.provision.host_options import HostOptions, ProvisionedHost
 from keystead.bootstrap.runtime.service_config import load_operator_identity
 from keystead.bootstrap.supervisor.first_start import run_first_start
-from keystead.bootstrap.supervisor.main import run_first_start_only
+from keystead.bootstrap.supervisor.main import initialize_data_directory
 from keystead.errors import ForbiddenError, UsageError
 from keystead.host import data_directory, endpoint, safe_paths, service_names, system
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
@@ -67,7 +67,7 @@ def initialize_host(
             production_host.prepare_staging_directory(incoming, options)
             _create_domain(incoming, options, operators)
         elif len(keys) > 1:
-            _require_existing_operators(operators, installation.domain, incoming.path, options.state_directory)
+            _check_operators_are_in_domain(operators, installation.domain, incoming.path, options.state_directory)
         host = production_host.install_host(incoming, options)
         _move_operator_key(incoming.path, keys[0])
         root_user = endpoint.read_credentials(incoming.path)
@@ -89,14 +89,14 @@ def _index_key_files_by_operator(keys: Sequence[Path], options: HostOptions) -> 
         return {service_names.FIRST_HUMAN_OPERATOR_NAME: keys[0]}
     keys_by_name = {key.name: key for key in keys}
     for name in keys_by_name:
-        if name == options.name or not production_host.is_available_name(name):
+        if name == options.name or not production_host.is_valid_host_or_operator_name(name):
             raise UsageError(f"{name!r} is not a valid operator name", "name the key file after its owner, such as ada")
     if len(keys_by_name) < len(keys):
         raise UsageError("two operators have the same name", "name each key file after its owner")
     return keys_by_name
 
 
-def _require_existing_operators(names: Iterable[str], domain: str, incoming: Path, state: Path) -> None:
+def _check_operators_are_in_domain(names: Iterable[str], domain: str, incoming: Path, state: Path) -> None:
     """Raise UsageError if one of the ``names`` is not an operator of the existing domain.
 
     ``keystead init`` cannot add operators to a domain that already exists.
@@ -123,7 +123,7 @@ def _create_domain(incoming: data_directory.DataDirectory, options: HostOptions,
     incoming.check_new_regions(plan.regions)
     for name, key in operators.items():
         _ensure_operator_key(key, name)
-    run_first_start_only(plan, run_first_start)
+    initialize_data_directory(plan, run_first_start)
 
 
 def _build_report(
@@ -156,7 +156,7 @@ def _ensure_operator_key(path: Path, name: str) -> None:
     else:
         key = OperatorKey.generate(SystemRandomness(), f"keystead {name}")
         files.write_secret(path, key.dump())
-        files.write_new_file(files.append_suffix(path, ".pub"), f"{key.public_line}\n".encode())
+        files.write_new_file(files.append_suffix(path, ".pub"), f"{key.openssh_public_key}\n".encode())
 
 
 def _move_operator_key(incoming: Path, target: Path) -> None:

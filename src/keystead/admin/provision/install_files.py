@@ -27,7 +27,7 @@ STATE_DIRECTORIES: Final[Mapping[str, production.DirectoryOwnership]] = {
 }
 
 
-def resolve_in_root(root: Path, path: Path) -> Path:
+def prepend_root_directory(root: Path, path: Path) -> Path:
     """Return an absolute path with ``root`` prepended: ``/etc/keystead`` becomes ``ROOT/etc/keystead``."""
     return root / path.relative_to("/")
 
@@ -59,17 +59,19 @@ def _is_unsafe_entry(status: os.stat_result) -> bool:
     return stat.S_ISLNK(status.st_mode) or (stat.S_ISREG(status.st_mode) and status.st_nlink > 1)
 
 
-def install_state_files(incoming: Path, modules: Sequence[str], root: Path, accounts: production.UnixAccounts) -> None:
+def install_state_files(
+    incoming: Path, modules: Sequence[str], root: Path, accounts: production.UnixUsersAndGroups
+) -> None:
     """Move each service's files, the SQLite database and the domain's documents to their directories."""
     _move_database_to_own_directory(incoming)
     for name in (*modules, *map(service_names.format_device_service_name, modules), *STATE_DIRECTORIES):
         directory = STATE_DIRECTORIES.get(name) or production.describe_state_directory(name)
         shared = directory in {production.DOMAIN_DIRECTORY_OWNERSHIP, production.REPOSITORY_DIRECTORY_OWNERSHIP}
         is_volume = (
-            name == service_names.EVENTS and resolve_in_root(root, directory.path).is_dir()
+            name == service_names.EVENT_READER_SERVICE and prepend_root_directory(root, directory.path).is_dir()
         )  # empty, and still owned by root
         if shared or is_volume or (incoming / name).is_dir():
-            with open_directories.open_or_create_directory(resolve_in_root(root, directory.path)) as target:
+            with open_directories.open_or_create_directory(prepend_root_directory(root, directory.path)) as target:
                 _move_tree(incoming / name, target, directory, accounts.look_up_ids(directory.user, directory.group))
 
 
@@ -108,7 +110,7 @@ def _move_file(source: Path, target: int) -> None:
             f"this host already has a file {source.parent.name}/{source.name}",
             "move it away, and run the command again",
         )
-    open_directories.move_into(target, source, source.name)
+    open_directories.move_file_into_directory(target, source, source.name)
 
 
 def _read_installed_file(name: str, target: int) -> bytes | None:
@@ -127,7 +129,7 @@ def ensure_self_signed_certificates(names: Sequence[str], incoming: Path, root: 
         production.IDENTITY_CERTIFICATE_FILE: (production.IDENTITY_CERTIFICATE_KEY_FILE,),
     }
     for path, key_paths in key_paths_by_certificate.items():
-        certificate = resolve_in_root(root, path)
+        certificate = prepend_root_directory(root, path)
         directories = [incoming / key_path.parent.name for key_path in key_paths]
         if certificate.exists() or not any(directory.is_dir() for directory in directories):
             continue
@@ -143,51 +145,51 @@ def ensure_tls_server_certificate(service: str, names: Sequence[str], incoming: 
 
     A certificate from a restored backup is kept, because clients already trust it.
     """
-    if resolve_in_root(root, production.STATE_DIRECTORY / service / TLS_CERTIFICATE_FILE).exists():
+    if prepend_root_directory(root, production.STATE_DIRECTORY / service / TLS_CERTIFICATE_FILE).exists():
         return  # an interrupted command has published and moved it
-    public = resolve_in_root(root, production.locate_public_certificate(service))
+    public = prepend_root_directory(root, production.locate_public_certificate(service))
     certificate = ensure_server_certificate(incoming / service, names)
     HostDisk(public.parent, public=True).write(public.name, certificate)
 
 
 def ensure_archiver_key(incoming: Path, root: Path) -> None:
     """Create the archiver's key if it is missing, and publish its public key for the security modules."""
-    file = service_names.locate_operator_key(service_names.AUDIT)
+    file = service_names.locate_operator_key(service_names.AUDIT_ARCHIVER_SERVICE)
     with open_directories.open_or_create_directory(
-        resolve_in_root(root, production.STATE_DIRECTORY / file.parent)
+        prepend_root_directory(root, production.STATE_DIRECTORY / file.parent)
     ) as directory:
         existing = _read_installed_file(file.name, directory)
     try:
         key = (
             OperatorKey.load(existing)
             if existing
-            else load_or_create_operator_key(incoming / file, service_names.AUDIT, SystemRandomness())
+            else load_or_create_operator_key(incoming / file, service_names.AUDIT_ARCHIVER_SERVICE, SystemRandomness())
         )
     except FormatError as error:
         raise ForbiddenError(
             f"the archiver's key is damaged: {error}",
             f"remove {production.STATE_DIRECTORY / file}, and run the command again to generate a new key",
         ) from None
-    public_path = resolve_in_root(root, production.ARCHIVER_PUBLIC_KEY_FILE)
+    public_path = prepend_root_directory(root, production.ARCHIVER_PUBLIC_KEY_FILE)
     HostDisk(public_path.parent, public=True).write(
-        public_path.name, f"{key.public.to_line(service_names.AUDIT)}\n".encode()
+        public_path.name, f"{key.public_key.to_line(service_names.AUDIT_ARCHIVER_SERVICE)}\n".encode()
     )
 
 
 def ensure_operator_key(service_name: str, incoming: Path, root: Path) -> bool:
     """Create a service's operator key if it is missing. Return True if it is new, and so not yet in the domain."""
     file = service_names.locate_operator_key(service_name)
-    if (incoming / file).exists() or resolve_in_root(root, production.STATE_DIRECTORY / file).exists():
+    if (incoming / file).exists() or prepend_root_directory(root, production.STATE_DIRECTORY / file).exists():
         return False
     load_or_create_operator_key(incoming / file, service_name, SystemRandomness())
     return True
 
 
 def create_runtime_directories(
-    root: Path, settings: production.ProductionSettings, accounts: production.UnixAccounts
+    root: Path, settings: production.ProductionSettings, accounts: production.UnixUsersAndGroups
 ) -> None:
     """Create the directories for sockets, as systemd does for its units."""
-    runtime = resolve_in_root(root, production.RUNTIME_DIRECTORY)
+    runtime = prepend_root_directory(root, production.RUNTIME_DIRECTORY)
     runtime.mkdir(mode=0o755, parents=True, exist_ok=True)
     runtime.chmod(0o755)
     services = [
@@ -197,10 +199,12 @@ def create_runtime_directories(
         service_name: production.describe_state_directory(service_name)
         for service_name in (*settings.modules, *services)
     }
-    for name, directory in (directories | {service_names.AUDIT: production.AUDIT_SOCKET_DIRECTORY_OWNERSHIP}).items():
+    for name, directory in (
+        directories | {service_names.AUDIT_ARCHIVER_SERVICE: production.OWNERSHIP_OF_AUDIT_SOCKETS}
+    ).items():
         (runtime / name).mkdir(exist_ok=True)
         os.chown(runtime / name, *accounts.look_up_ids(directory.user, directory.group))
-        (runtime / name).chmod(directory.mode if directory is production.AUDIT_SOCKET_DIRECTORY_OWNERSHIP else 0o710)
+        (runtime / name).chmod(directory.mode if directory is production.OWNERSHIP_OF_AUDIT_SOCKETS else 0o710)
 
 
 def link_data_directory(state: Path, modules: tuple[str, ...], endpoints: endpoint.Endpoint) -> None:
@@ -214,7 +218,7 @@ def link_data_directory(state: Path, modules: tuple[str, ...], endpoints: endpoi
     run = state / data_directory.RUN_DIRECTORY
     run.mkdir(mode=0o755, exist_ok=True)
     run.chmod(0o755)
-    for service_name in (*modules, service_names.COORDINATOR):
+    for service_name in (*modules, service_names.COORDINATOR_SERVICE):
         _ensure_symlink(
             state / service_names.format_socket_address(service_name).removeprefix("unix:"),
             production.RUNTIME_DIRECTORY / service_name / "socket",

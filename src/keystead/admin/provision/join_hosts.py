@@ -17,7 +17,7 @@ from keystead.admin.output.formatting import format_command
 from keystead.admin.provision import production_host
 from keystead.admin.provision.deployment_targets import DEPLOYMENT_TARGETS
 from keystead.admin.provision.host_options import HostOptions, ProvisionedHost
-from keystead.admin.provision.install_files import resolve_in_root
+from keystead.admin.provision.install_files import prepend_root_directory
 from keystead.admin.provision.up import read_certificate_names
 from keystead.bootstrap.runtime import service_config
 from keystead.bootstrap.supervisor import first_start, main
@@ -33,7 +33,7 @@ from keystead.host.config.service_table import SERVICES
 from keystead.host.config.toml_io import dump, load
 from keystead.host.data_directory import DOMAIN_DIRECTORY, DataDirectory, Installation
 from keystead.host.safe_paths import read_regular_file
-from keystead.host.service_permissions import DOMAIN_PERMISSION_BY_SERVICE
+from keystead.host.service_permissions import OPERATOR_PERMISSION_BY_SERVICE
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
 from keystead.primitives.openssh import OperatorPublicKey
 from keystead.primitives.randomness import SystemRandomness
@@ -42,7 +42,7 @@ from keystead.primitives.signatures import IdentityPublicKey
 T = TypeVar("T")
 JOIN_REQUEST_FILE: Final = "application.json"
 """File in the data directory of a new host that contains its request to join the domain."""
-_LINK_PUBLIC_KEY_FILE: Final = f"{service_names.locate_operator_key(service_names.LINK)}.pub"
+_LINK_PUBLIC_KEY_FILE: Final = f"{service_names.locate_operator_key(service_names.HOST_LINK_SERVICE)}.pub"
 """Relative to the host's data directory."""
 _MODULE_PREFIX: Final = "module-"
 _WILDCARD_AND_LOOPBACK_ADDRESSES: Final = frozenset({"0.0.0.0", "::", "127.0.0.1", "::1"})  # noqa: S104 - nothing listens here
@@ -90,10 +90,10 @@ class HostJoinRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
             Operator.from_public_key(
                 format_operator_name(self.host.name, service),
                 OperatorPublicKey.from_line(line),
-                frozenset({DOMAIN_PERMISSION_BY_SERVICE[service]}),
+                frozenset({OPERATOR_PERMISSION_BY_SERVICE[service]}),
             )
             for service, line in self.operators.items()
-            if service in DOMAIN_PERMISSION_BY_SERVICE
+            if service in OPERATOR_PERMISSION_BY_SERVICE
         ]
         try:
             operators = tuple(sorted(unsorted_operators, key=lambda entry: entry.id))
@@ -125,7 +125,7 @@ def format_operator_name(host: str, service: str) -> str:
 
     For the ``link`` service, the name is just ``HOST``.
     """
-    return host if service == service_names.LINK else f"{host}-{service}"
+    return host if service == service_names.HOST_LINK_SERVICE else f"{host}-{service}"
 
 
 def read_invitation(path: Path, expected_fingerprint: str | None) -> Invitation:
@@ -165,7 +165,7 @@ def _check_fingerprint(path: Path, fingerprint: str, expected_fingerprint: str |
 
 def write_invitation(root: Path, address: str | None, output: Path, *, as_json: bool) -> int:
     """Write an invitation for a new host. ``address`` is this host's address; None takes it from the configuration."""
-    data = resolve_in_root(root, production.STATE_DIRECTORY)
+    data = prepend_root_directory(root, production.STATE_DIRECTORY)
     installation, configuration = _read_link_configuration(root)
     address = address or configuration.address
     if not address:
@@ -201,7 +201,7 @@ def write_invitation(root: Path, address: str | None, output: Path, *, as_json: 
     )
     content = msgspec.json.format(msgspec.json.encode(invitation))
     files.write_new_file(output, content)
-    if not resolve_in_root(root, production.HOSTS_FILE).exists():  # from now on, services look for other hosts
+    if not prepend_root_directory(root, production.HOSTS_FILE).exists():  # from now on, services look for other hosts
         _write_other_hosts(root, [])
     fingerprint = compute_document_fingerprint(content)
     if as_json:
@@ -218,17 +218,19 @@ def _suggest_join_options(root: Path) -> Iterator[str]:
     Placeholders are uppercase.
     """
     yield from ("--start", "--name", "NAME", "--address", f"HOST:{production.LINK_PORT}")
-    file = resolve_in_root(root, production.CONFIGURATION_DIRECTORY) / f"{service_names.CRYPTOGRAPHY}.toml"
+    file = prepend_root_directory(root, production.CONFIGURATION_DIRECTORY) / f"{service_names.FRONT_END_SERVICE}.toml"
     front_end = load(file, schema.CryptographyConfiguration) if file.exists() else None
     if front_end is not None and front_end.tls_cert and front_end.tls_key:
         yield from ("--host", front_end.host if front_end.host in _WILDCARD_AND_LOOPBACK_ADDRESSES else "HOST")
         if Path(front_end.tls_cert) == production.CERTIFICATE_FILE:
-            for name in read_certificate_names(resolve_in_root(root, production.CERTIFICATE_FILE)):
+            for name in read_certificate_names(prepend_root_directory(root, production.CERTIFICATE_FILE)):
                 yield from ("--tls-name", name)
         else:
             yield from ("--tls-cert", front_end.tls_cert, "--tls-key", front_end.tls_key)
     if (
-        resolve_in_root(root, production.STATE_DIRECTORY) / service_names.COORDINATOR / production.PASSWORD_FILE
+        prepend_root_directory(root, production.STATE_DIRECTORY)
+        / service_names.COORDINATOR_SERVICE
+        / production.PASSWORD_FILE
     ).exists():
         yield from ("--database-password-file", "FILE")
 
@@ -260,10 +262,10 @@ def accept_join_request(root: Path, application: Path, expected_fingerprint: str
 
 def _read_link_configuration(root: Path) -> tuple[Installation, schema.LinkConfiguration]:
     """Return the host's installation record and its link service's configuration; raises NotFoundError."""
-    installation = DataDirectory(resolve_in_root(root, production.STATE_DIRECTORY)).read_installation()
+    installation = DataDirectory(prepend_root_directory(root, production.STATE_DIRECTORY)).read_installation()
     if installation is None:
         raise NotFoundError(f"there is no production host in {root}", "set one up with keystead init")
-    file = resolve_in_root(root, production.CONFIGURATION_DIRECTORY) / f"{service_names.LINK}.toml"
+    file = prepend_root_directory(root, production.CONFIGURATION_DIRECTORY) / f"{service_names.HOST_LINK_SERVICE}.toml"
     if not file.exists():
         raise NotFoundError(f"this host has no link service: there is no {file}", "see docs/how-to/join-hosts.md")
     return installation, load(file, schema.LinkConfiguration)
@@ -271,7 +273,7 @@ def _read_link_configuration(root: Path) -> tuple[Installation, schema.LinkConfi
 
 def _read_other_hosts(root: Path) -> list[PeerHost]:
     found = other_hosts.read_other_hosts(
-        resolve_in_root(root, production.HOSTS_FILE), resolve_in_root(root, production.DOMAIN_DIRECTORY)
+        prepend_root_directory(root, production.HOSTS_FILE), prepend_root_directory(root, production.DOMAIN_DIRECTORY)
     )
     return [] if found is None else found.hosts
 
@@ -279,7 +281,7 @@ def _read_other_hosts(root: Path) -> list[PeerHost]:
 def _write_other_hosts(root: Path, hosts: list[PeerHost]) -> None:
     """Write the file that lists the other hosts for this host's services."""
     _, link = _read_link_configuration(root)
-    file = resolve_in_root(root, production.HOSTS_FILE)
+    file = prepend_root_directory(root, production.HOSTS_FILE)
     system.HostDisk(file.parent, public=True).write(file.name, dump(PeerHostAddresses(link.sockets, hosts)).encode())
 
 
@@ -327,7 +329,7 @@ def _build_report(host: ProvisionedHost, application: HostJoinRequest) -> JoinRe
 
 def _create_join_request(directory: DataDirectory, options: HostOptions, invitation: Invitation) -> None:
     """Create the data directory of a joining host, with its keys and its join request."""
-    modules = main.run_first_start_only(
+    modules = main.initialize_data_directory(
         production_host.build_first_start_plan(directory, options),
         partial(first_start.start_modules_of_joining_host, domain=invitation.domain),
     )
@@ -345,9 +347,9 @@ def _create_join_request(directory: DataDirectory, options: HostOptions, invitat
     operators = {
         service: first_start.load_or_create_operator_key(
             directory.path / service_names.locate_operator_key(service), service, randomness
-        ).public.to_line(service)
-        for service in DOMAIN_PERMISSION_BY_SERVICE
-        if service == service_names.LINK or SERVICES[service].is_enabled(options)
+        ).public_key.to_line(service)
+        for service in OPERATOR_PERMISSION_BY_SERVICE
+        if service == service_names.HOST_LINK_SERVICE or SERVICES[service].is_enabled(options)
     }
     member, *further = [
         Member.from_public_keys(

@@ -24,9 +24,9 @@ _MAX_CONFIG_MAP_CHARACTERS: Final = 1_000_000
 """Kubernetes limits an object to 1 MiB."""
 _DOMAIN_DOCUMENT_COUNT_FILE: Final = "domain-size.json"
 """File with the number of domain documents and ConfigMaps, so that the chart and pods can check for missing ones."""
-_SEEDED_MARKER_FILE: Final = "filled"
+_VOLUME_INITIALIZED_MARKER: Final = "filled"
 """Marks a pod's volume that has received its initial files. Backups of the pods contain it too."""
-SEED_SECRET_COMPONENT_LABEL: Final = "first-files"  # noqa: S105 - not a secret
+INITIAL_FILES_LABEL: Final = "first-files"
 """Component label of the Secrets that seed the pods' volumes. They can be deleted afterwards."""
 
 
@@ -46,12 +46,12 @@ def build_objects(
     # first.
     authentication = (
         pods.AUTHENTICATION_SERVICES
-        if _has_link_key(incoming, pods.STANDBY_AUTHENTICATION_SERVICE)
+        if _has_host_key(incoming, pods.STANDBY_AUTHENTICATION_SERVICE)
         else pods.AUTHENTICATION_SERVICES[:1]
     )
     running = pods.list_pod_services(tuple(settings.modules), settings, authentication)
     hosts = {service: pods.format_host_name(service) for service in running}
-    if missing := [host for service, host in hosts.items() if not _has_link_key(incoming, service)]:
+    if missing := [host for service, host in hosts.items() if not _has_host_key(incoming, service)]:
         raise NotFoundError(
             f"{incoming} has no key for the link service of {', '.join(missing)}",
             "restore a backup of a Helm deployment, and use the same options as for the original 'keystead init'",
@@ -59,12 +59,12 @@ def build_objects(
     configurations = pods.build_configurations(settings, authentication)
     texts = {f"{name}.toml": toml_io.dump(content) for name, content in configurations.items()}
     # For operators' commands, which run in the coordinator's pod.
-    for_coordinator = replace(installation, repository=settings.locate_repository(service_names.COORDINATOR))
+    for_coordinator = replace(installation, repository=settings.locate_repository(service_names.COORDINATOR_SERVICE))
     texts |= {
         str(INSTALLATION_FILE): toml_io.dump(for_coordinator),
         service_names.MODULE_LIST_FILE: toml_io.dump(service_names.ModuleList([*settings.modules])),
     }
-    archiver = incoming / service_names.AUDIT
+    archiver = incoming / service_names.AUDIT_ARCHIVER_SERVICE
     if settings.audit_archives:
         texts[production.ARCHIVER_PUBLIC_KEY_FILE.name] = (
             archiver / f"{service_names.OPERATOR_KEY_FILE}.pub"
@@ -76,7 +76,9 @@ def build_objects(
         _build_object("ConfigMap", SETTINGS_CONFIG_MAP_NAME, data=texts),
         *domain_maps,
         *(
-            _build_seed_secret(host, _read_files_as_base64(incoming / pods.get_canonical_service_name(service)))
+            _build_secret_with_initial_files(
+                host, _read_files_as_base64(incoming / pods.get_canonical_service_name(service))
+            )
             if service in {*settings.modules, *pods.AUTHENTICATION_SERVICES}
             else _build_secret(host, _read_files_as_base64(incoming / service))
             for service, host in hosts.items()
@@ -84,7 +86,7 @@ def build_objects(
         *(
             _build_secret(
                 f"{host}{LINK_SERVICE_SECRET_SUFFIX}",
-                _read_files_as_base64((incoming / service_names.locate_link_service_key(host)).parent),
+                _read_files_as_base64((incoming / service_names.locate_key_of_other_host(host)).parent),
             )
             for host in hosts.values()
         ),
@@ -97,8 +99,8 @@ def build_objects(
     return {"apiVersion": "v1", "kind": "List", "items": items}
 
 
-def _has_link_key(incoming: Path, service: str) -> bool:
-    return (incoming / service_names.locate_link_service_key(pods.format_host_name(service))).exists()
+def _has_host_key(incoming: Path, service: str) -> bool:
+    return (incoming / service_names.locate_key_of_other_host(pods.format_host_name(service))).exists()
 
 
 def _build_domain_config_maps(files: Mapping[str, str]) -> list[dict[str, Any]]:
@@ -116,14 +118,14 @@ def _build_domain_config_maps(files: Mapping[str, str]) -> list[dict[str, Any]]:
     return [_build_object("ConfigMap", name, binaryData=part) for name, part in zip(names, parts, strict=True)]
 
 
-def _build_seed_secret(host: str, files: Mapping[str, str]) -> dict[str, Any]:
+def _build_secret_with_initial_files(host: str, files: Mapping[str, str]) -> dict[str, Any]:
     """Return the Secret with the initial files for a pod's volume.
 
     All pods of a workload mount it, so each file name is prefixed with the name of the host that it is for.
     """
     named = {f"{host}.{name}": content for name, content in files.items()}
-    secret = _build_secret(f"{host}-{SEED_SECRET_COMPONENT_LABEL}", named)
-    secret["metadata"]["labels"]["app.kubernetes.io/component"] = SEED_SECRET_COMPONENT_LABEL
+    secret = _build_secret(f"{host}-{INITIAL_FILES_LABEL}", named)
+    secret["metadata"]["labels"]["app.kubernetes.io/component"] = INITIAL_FILES_LABEL
     return secret
 
 
@@ -137,7 +139,7 @@ def _build_object(kind: str, name: str, **content: object) -> dict[str, Any]:
 
 
 def _read_files_as_base64(directory: Path) -> dict[str, str]:
-    paths = [path for path in sorted(directory.iterdir()) if path.is_file() and path.name != _SEEDED_MARKER_FILE]
+    paths = [path for path in sorted(directory.iterdir()) if path.is_file() and path.name != _VOLUME_INITIALIZED_MARKER]
     return {path.name: _encode_base64(path.read_bytes()) for path in paths}
 
 

@@ -22,26 +22,29 @@ def complete_manual_install(root: Path) -> Installation | None:
 
     Returns None if no host is installed under ``root``.
     """
-    state = install_files.resolve_in_root(root, production.STATE_DIRECTORY)
+    state = install_files.prepend_root_directory(root, production.STATE_DIRECTORY)
     existing = DataDirectory(state).read_installation()
     if existing is not None and (state / RUN_DIRECTORY).exists():
         return existing
-    directory = install_files.resolve_in_root(root, production.CONFIGURATION_DIRECTORY)
-    files = directory / f"{service_names.COORDINATOR}.toml", directory / f"{service_names.CRYPTOGRAPHY}.toml"
+    directory = install_files.prepend_root_directory(root, production.CONFIGURATION_DIRECTORY)
+    files = (
+        directory / f"{service_names.COORDINATOR_SERVICE}.toml",
+        directory / f"{service_names.FRONT_END_SERVICE}.toml",
+    )
     if (
         not all(file.exists() for file in files)
-        or not (state / service_names.locate_operator_key(service_names.COORDINATOR)).exists()
+        or not (state / service_names.locate_operator_key(service_names.COORDINATOR_SERVICE)).exists()
     ):
         return existing
     front_end = toml_io.load(files[1], schema.CryptographyConfiguration)
     modules = tuple(sorted(file.stem for file in directory.glob("module-*.toml")))
     install_files.link_data_directory(state, modules, _derive_endpoint(front_end, root))
-    installation = existing or _derive_installation(front_end, state)
+    installation = existing or _build_installation_record(front_end, state)
     HostDisk(state, public=True).write(str(INSTALLATION_FILE), toml_io.dump(installation).encode())
     return installation
 
 
-def _derive_installation(front_end: schema.CryptographyConfiguration, state: Path) -> Installation:
+def _build_installation_record(front_end: schema.CryptographyConfiguration, state: Path) -> Installation:
     region = front_end.regions[0]
     return Installation(
         account_id=_read_first_account_id(state),
@@ -54,7 +57,9 @@ def _derive_installation(front_end: schema.CryptographyConfiguration, state: Pat
 def _read_first_account_id(state: Path) -> str:
     """Return the account ID of the root user; raises OperatorError."""
     try:
-        identities = CredentialStore(HostDisk(state / service_names.AUTHENTICATION), SystemRandomness()).identities
+        identities = CredentialStore(
+            HostDisk(state / service_names.AUTHENTICATION_SERVICE), SystemRandomness()
+        ).identities
         return identities[0].arn.split(":")[4]
     except (FormatError, SealError, IndexError) as error:
         raise OperatorError(f"cannot read the identity store: {error}", "restore its directory from a backup") from None
@@ -64,8 +69,10 @@ def _derive_endpoint(front_end: schema.CryptographyConfiguration, root: Path) ->
     """Return the endpoint at which the front end serves clients."""
     certificate = front_end.tls_cert
     names = (
-        () if certificate is None else up.read_certificate_names(install_files.resolve_in_root(root, Path(certificate)))
+        ()
+        if certificate is None
+        else up.read_certificate_names(install_files.prepend_root_directory(root, Path(certificate)))
     )
     scheme = "http" if certificate is None else "https"
     url = f"{scheme}://{up.choose_public_host_name(front_end.host, names)}:{front_end.port}"
-    return endpoint.Endpoint(url, front_end.regions[0].region, front_end.host, endpoint.PER_SERVICE_ISOLATION)
+    return endpoint.Endpoint(url, front_end.regions[0].region, front_end.host, endpoint.SEPARATE_UNIX_USERS_MODE)

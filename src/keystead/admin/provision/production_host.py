@@ -30,20 +30,22 @@ from keystead.host.config import pods, production, schema
 from keystead.host.config.service_table import TlsServerSettings, list_database_clients, select_tls_servers
 from keystead.host.data_directory import DataDirectory, Installation
 from keystead.host.plan import StartupPlan
-from keystead.host.service_permissions import DOMAIN_PERMISSION_BY_SERVICE
+from keystead.host.service_permissions import OPERATOR_PERMISSION_BY_SERVICE
 from keystead.host.system import HostDisk, fsync_directory
 from keystead.identifiers import DomainId
 from keystead.persistence import preflight, sqlite
 from keystead.persistence.engine import format_display_name
 
-_FINISHED_STAGING_DIRECTORY_NAME: Final = "incoming.finished"
+_USED_STAGING_DIRECTORY_NAME: Final = "incoming.finished"
 """The temporary data directory ``incoming`` is renamed to this once all its files are installed."""
-_DATABASE_MOVE_TARGET_FILE: Final = "database"
+_DESTINATION_DATABASE_URL_FILE: Final = "database"
 """File in the temporary data directory that records the database to which the repository is being moved."""
 STARTUP_TIMEOUT_SECONDS: Final = 120.0
 """How long to wait for keys to become usable after a start."""
-_NAME_PATTERN: Final = re.compile(r"[a-z0-9][a-z0-9._-]{0,47}")
-_RESERVED_NAMES: Final = {service_names.FIRST_HUMAN_OPERATOR_NAME, *DOMAIN_PERMISSION_BY_SERVICE} - {service_names.LINK}
+_HOST_OR_OPERATOR_NAME_PATTERN: Final = re.compile(r"[a-z0-9][a-z0-9._-]{0,47}")
+_RESERVED_OPERATOR_NAMES: Final = {service_names.FIRST_HUMAN_OPERATOR_NAME, *OPERATOR_PERMISSION_BY_SERVICE} - {
+    service_names.HOST_LINK_SERVICE
+}
 """Operator names that a new domain already uses."""
 
 
@@ -65,7 +67,7 @@ def lock_host(options: HostOptions) -> Iterator[DataDirectory]:
     ):
         accounts.look_up_ids(directory.user, directory.group)
     with _lock_state_directory(options.state_directory) as state:
-        _delete_finished_directory(state / _FINISHED_STAGING_DIRECTORY_NAME)
+        _delete_used_staging_directory(state / _USED_STAGING_DIRECTORY_NAME)
         incoming = DataDirectory(state / production.INSTALL_STAGING_DIRECTORY)
         install_files.take_ownership(incoming.path)
         yield incoming
@@ -101,7 +103,7 @@ def check_database(options: HostOptions, domain: str | None = None) -> None:
         return
     with TemporaryDirectory() as directory:
         if options.database_password is not None:
-            HostDisk(Path(directory)).write(production.PASSWORD_FILE, build_password_file(options.database_password))
+            HostDisk(Path(directory)).write(production.PASSWORD_FILE, build_pgpass_content(options.database_password))
         url = production.add_credentials_to_url(
             options.database, Path(directory) if options.database_password else None
         )
@@ -170,12 +172,12 @@ def build_first_start_plan(
 
 def remove_staging_directory(incoming: DataDirectory) -> None:
     """Remove the temporary data directory after all its files have been installed."""
-    finished = incoming.path.with_name(_FINISHED_STAGING_DIRECTORY_NAME)
+    finished = incoming.path.with_name(_USED_STAGING_DIRECTORY_NAME)
     incoming.path.rename(finished)
-    _delete_finished_directory(finished)
+    _delete_used_staging_directory(finished)
 
 
-def _delete_finished_directory(finished: Path) -> None:
+def _delete_used_staging_directory(finished: Path) -> None:
     if finished.is_dir():
         HostDisk(finished).remove(str(data_directory.CREDENTIALS_FILE))
         shutil.rmtree(finished)
@@ -205,13 +207,13 @@ def _check_options(options: HostOptions) -> None:
             raise UsageError(
                 "a host needs a name before other hosts can connect to it", "specify --name, or omit --address"
             )
-    if options.name and not is_available_name(options.name):
+    if options.name and not is_valid_host_or_operator_name(options.name):
         raise UsageError(f"{options.name!r} is not a valid host name", "use a short lowercase name, such as host-a")
 
 
-def is_available_name(name: str) -> bool:
+def is_valid_host_or_operator_name(name: str) -> bool:
     """Return whether a name is valid for a host or a human operator, and is not reserved."""
-    return _NAME_PATTERN.fullmatch(name) is not None and name not in _RESERVED_NAMES
+    return _HOST_OR_OPERATOR_NAME_PATTERN.fullmatch(name) is not None and name not in _RESERVED_OPERATOR_NAMES
 
 
 def _check_certificate(options: HostOptions) -> None:
@@ -268,7 +270,8 @@ def _check_certificate_files(certificate: Path, key: Path, root: Path) -> None:
             "give absolute paths for the certificate and key",
         )
     listener.ReloadableCertificate(
-        str(install_files.resolve_in_root(root, certificate)), str(install_files.resolve_in_root(root, key))
+        str(install_files.prepend_root_directory(root, certificate)),
+        str(install_files.prepend_root_directory(root, key)),
     )
 
 
@@ -291,7 +294,7 @@ def _lock_state_directory(state: Path) -> Iterator[Path]:
 
 def _require_no_other_installation(root: Path) -> None:
     for location in (production.STATE_DIRECTORY, production.CONFIGURATION_DIRECTORY):
-        directory = install_files.resolve_in_root(root, location)
+        directory = install_files.prepend_root_directory(root, location)
         for path in sorted(directory.iterdir()) if directory.is_dir() else ():
             service = path.stem if path.suffix == ".toml" else path.name
             is_ours = service.startswith(("module-", "device-")) or service in install_files.STATE_DIRECTORIES
@@ -318,7 +321,7 @@ def install_host(incoming: DataDirectory, options: HostOptions) -> ProvisionedHo
     choices = _build_production_settings(
         installation, service_names.read_module_list(incoming.path), incoming.path, options
     )
-    return DEPLOYMENT_TARGETS[options.layout].install_host(incoming.path, installation, choices, options)
+    return DEPLOYMENT_TARGETS[options.layout].write_deployment_files(incoming.path, installation, choices, options)
 
 
 def _finalize_installation(incoming: DataDirectory, options: HostOptions) -> Installation:
@@ -349,7 +352,7 @@ def _build_production_settings(
     if names:
         certificate, key = production.CERTIFICATE_FILE, production.CERTIFICATE_KEY_FILE
     elif certificate is not None:
-        names = up.read_certificate_names(install_files.resolve_in_root(options.root, certificate))
+        names = up.read_certificate_names(install_files.prepend_root_directory(options.root, certificate))
     return production.ProductionSettings(
         **options.to_settings_dict() | {"tls_cert": certificate, "tls_key": key},
         domain=installation.domain,
@@ -360,16 +363,16 @@ def _build_production_settings(
         has_database_credentials=options.has_database_credentials,
         known_as=up.choose_public_host_name(options.host, names),
         object_store=None if options.object_store is None else options.object_store.url,
-        identity=choose_identity_certificate(options) if options.identity else None,
+        identity=choose_identity_service_certificate(options) if options.identity else None,
         metrics_host=DEPLOYMENT_TARGETS[options.layout].metrics_host,
     )
 
 
-def choose_identity_certificate(options: HostOptions) -> production.IdentityServiceSettings:
+def choose_identity_service_certificate(options: HostOptions) -> production.IdentityServiceSettings:
     """Return the identity service's certificate: the operator's, a self-signed one for ``tls_names``, or none."""
     certificate, key, names = options.identity_tls_cert, options.identity_tls_key, options.tls_names
     if certificate is not None:
-        names = up.read_certificate_names(install_files.resolve_in_root(options.root, certificate))
+        names = up.read_certificate_names(install_files.prepend_root_directory(options.root, certificate))
     elif names:
         certificate, key = production.IDENTITY_CERTIFICATE_FILE, production.IDENTITY_CERTIFICATE_KEY_FILE
     return production.IdentityServiceSettings(up.choose_public_host_name(options.host, names), certificate, key)
@@ -417,7 +420,7 @@ def _switch_database(incoming: DataDirectory, installation: Installation, option
         raise ForbiddenError(
             f"the keys are already in {format_display_name(installation.repository)}", "omit --database"
         )
-    source, directory = incoming.path / data_directory.SQLITE_FILE, incoming.path / service_names.COORDINATOR
+    source, directory = incoming.path / data_directory.SQLITE_FILE, incoming.path / service_names.COORDINATOR_SERVICE
     url = production.add_credentials_to_url(options.database, directory if options.has_database_credentials else None)
     try:
         if not _was_repository_moved(
@@ -447,23 +450,23 @@ def _was_repository_moved(
     if not is_reachable:
         return False
     disk, domain = HostDisk(incoming.path), DomainId(bytes.fromhex(installation.domain))
-    if disk.read(_DATABASE_MOVE_TARGET_FILE) == database.encode():
+    if disk.read(_DESTINATION_DATABASE_URL_FILE) == database.encode():
         with suppress(ForbiddenError):
             asyncio.run(preflight.require_usable_database(url, domain))
             return True
     asyncio.run(preflight.require_usable_database(url, None))
-    disk.write(_DATABASE_MOVE_TARGET_FILE, database.encode())
+    disk.write(_DESTINATION_DATABASE_URL_FILE, database.encode())
     return False
 
 
 def write_database_password(incoming: Path, source: Path, services: Iterable[str]) -> None:
     """Write a PostgreSQL password file into the directory of each service in ``services``."""
-    content = build_password_file(source)
+    content = build_pgpass_content(source)
     for service in services:
         HostDisk(incoming / service).write(production.PASSWORD_FILE, content)
 
 
-def build_password_file(source: Path) -> bytes:
+def build_pgpass_content(source: Path) -> bytes:
     """Return the content of a PostgreSQL password file for the password in ``source``."""
     password = decode_text(files.read_document(source)).rstrip("\r\n")
     return f"*:*:*:*:{password}\n".encode()  # not escaped: asyncpg takes the rest of the line as it is

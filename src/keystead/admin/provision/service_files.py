@@ -8,7 +8,7 @@ import msgspec
 
 from keystead.admin.domain import files
 from keystead.admin.provision.deployment_targets import CONFIG_FILE_HEADER_COMMENT
-from keystead.admin.provision.install_files import resolve_in_root
+from keystead.admin.provision.install_files import prepend_root_directory
 from keystead.core.text import decode_text
 from keystead.errors import ForbiddenError, FormatError
 from keystead.host import open_directories, service_names
@@ -27,7 +27,10 @@ def write_private_file(root: Path, service: str, name: str, content: bytes) -> N
 
     The service may be running, and could plant a link to redirect the write.
     """
-    directory, state = production.describe_state_directory(service), resolve_in_root(root, production.STATE_DIRECTORY)
+    directory, state = (
+        production.describe_state_directory(service),
+        prepend_root_directory(root, production.STATE_DIRECTORY),
+    )
     owner = production.read_unix_accounts(root).look_up_ids(directory.user, directory.group)
     with (
         TemporaryDirectory(dir=state, prefix=".") as staging,
@@ -35,19 +38,19 @@ def write_private_file(root: Path, service: str, name: str, content: bytes) -> N
     ):
         HostDisk(Path(staging)).write(name, content)
         os.chown(Path(staging) / name, *owner)
-        open_directories.move_into(target, Path(staging) / name, name)
+        open_directories.move_file_into_directory(target, Path(staging) / name, name)
         os.fchown(target, *owner)
         os.fsync(target)
 
 
 def write_public_file(root: Path, path: Path, content: bytes) -> None:
     """Write a host file that every service may read."""
-    HostDisk(resolve_in_root(root, path.parent), public=True).write(path.name, content)
+    HostDisk(prepend_root_directory(root, path.parent), public=True).write(path.name, content)
 
 
 def ensure_operator_key(root: Path, service: str) -> OperatorPublicKey:
     """Return a service's public key, creating its key pair if necessary; raises OperatorError."""
-    path = resolve_in_root(root, production.STATE_DIRECTORY / service_names.locate_operator_key(service))
+    path = prepend_root_directory(root, production.STATE_DIRECTORY / service_names.locate_operator_key(service))
     if path.exists():
         try:
             key = OperatorKey.load(files.read_service_file(path))
@@ -59,23 +62,23 @@ def ensure_operator_key(root: Path, service: str) -> OperatorPublicKey:
     else:
         key = OperatorKey.generate(SystemRandomness(), service)
         write_private_file(root, service, path.name, key.dump())
-    write_private_file(root, service, f"{path.name}.pub", f"{key.public.to_line(service)}\n".encode())
-    return key.public
+    write_private_file(root, service, f"{path.name}.pub", f"{key.public_key.to_line(service)}\n".encode())
+    return key.public_key
 
 
 def ensure_identity_certificate(root: Path, names: tuple[str, ...]) -> None:
     """Create a self-signed certificate for the identity service, unless it has one."""
-    if resolve_in_root(root, production.IDENTITY_CERTIFICATE_FILE).exists():
+    if prepend_root_directory(root, production.IDENTITY_CERTIFICATE_FILE).exists():
         return
     certificate, key = create_self_signed(names, HostClock().now())
-    write_private_file(root, service_names.IDENTITY, production.IDENTITY_CERTIFICATE_KEY_FILE.name, key)
+    write_private_file(root, service_names.IDENTITY_SERVICE, production.IDENTITY_CERTIFICATE_KEY_FILE.name, key)
     write_public_file(root, production.IDENTITY_CERTIFICATE_FILE, certificate)  # last: it marks the pair as complete
     print_message(f"clients of the identity service must trust {production.IDENTITY_CERTIFICATE_FILE}")
 
 
 def ensure_tls_server_certificate(root: Path, service: str, names: tuple[str, ...]) -> None:
     """Create a service's self-signed TLS certificate if it has none, and copy it to a world-readable location."""
-    path = resolve_in_root(root, production.STATE_DIRECTORY / service / TLS_CERTIFICATE_FILE)
+    path = prepend_root_directory(root, production.STATE_DIRECTORY / service / TLS_CERTIFICATE_FILE)
     if not path.exists():
         certificate, key = create_self_signed(names, HostClock().now())
         write_private_file(root, service, TLS_KEY_FILE, key)
@@ -88,7 +91,7 @@ def write_configuration(root: Path, service: str, current: msgspec.Struct | None
     path = production.CONFIGURATION_DIRECTORY / f"{service}.toml"
     text = None
     if current is not None:
-        previous = resolve_in_root(root, path).read_bytes()
+        previous = prepend_root_directory(root, path).read_bytes()
         text = edit_text(decode_text(previous), current, desired)
         if text is None:
             write_public_file(root, files.append_suffix(path, ".former"), previous)

@@ -18,8 +18,8 @@ from keystead.host.system import HostDisk
 
 UNIT_DIRECTORY: Final = Path("/etc/systemd/system")
 TARGET_UNIT: Final = "keystead.target"
-_WHEEL_UNIT_DIRECTORY: Final = Path(keystead.__file__).with_name("units")
-_CHECKOUT_UNIT_DIRECTORY: Final = Path(keystead.__file__).parents[2] / "deploy" / "systemd"
+_UNIT_DIRECTORY_IN_WHEEL: Final = Path(keystead.__file__).with_name("units")
+_UNIT_DIRECTORY_IN_SOURCE_TREE: Final = Path(keystead.__file__).parents[2] / "deploy" / "systemd"
 _DEFAULT_INSTALL_PREFIX: Final = "/opt/keystead/"
 """The installation prefix in the shipped units, which is replaced by the real one."""
 _SYSUSERS_AND_TMPFILES_PATHS: Final = {
@@ -34,7 +34,7 @@ _SYSTEMD_RUNTIME_DIRECTORY: Final = Path("/run/systemd/system")
 
 def render_units() -> dict[str, str]:
     """Map each systemd unit's file name to its text, with the paths adjusted to where Keystead is installed."""
-    directory = _WHEEL_UNIT_DIRECTORY if _WHEEL_UNIT_DIRECTORY.is_dir() else _CHECKOUT_UNIT_DIRECTORY
+    directory = _UNIT_DIRECTORY_IN_WHEEL if _UNIT_DIRECTORY_IN_WHEEL.is_dir() else _UNIT_DIRECTORY_IN_SOURCE_TREE
     program = f"{Path(sys.prefix)}/"
     return {
         path.name: path.read_text().replace(_DEFAULT_INSTALL_PREFIX, program)
@@ -64,7 +64,7 @@ def create_users() -> None:
     """Create any missing users and directories of this version; raises OperatorError."""
     if os.geteuid():
         raise OperatorError("only root can create users and install units", "run the command as root")
-    source = _WHEEL_UNIT_DIRECTORY if _WHEEL_UNIT_DIRECTORY.is_dir() else _CHECKOUT_UNIT_DIRECTORY
+    source = _UNIT_DIRECTORY_IN_WHEEL if _UNIT_DIRECTORY_IN_WHEEL.is_dir() else _UNIT_DIRECTORY_IN_SOURCE_TREE
     for name, destination in _SYSUSERS_AND_TMPFILES_PATHS.items():
         write_public_file(destination, (source / name).read_text())
     run_command("systemd-sysusers", str(_SYSUSERS_AND_TMPFILES_PATHS["keystead.sysusers.conf"]))

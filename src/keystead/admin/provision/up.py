@@ -67,7 +67,7 @@ def run_all_services(options: UpOptions) -> int:
     directory = DataDirectory(options.data.resolve())
     endpoint.reject_production_directory(directory.path)
     directory.prepare()
-    if problem := traces.check_packages(os.environ):
+    if problem := traces.check_tracing_packages_installed(os.environ):
         terminal.print_message(problem)
     lock = directory.lock()
     try:
@@ -84,7 +84,7 @@ def run_all_services(options: UpOptions) -> int:
             servers = (storage, identity, *select_tls_servers(options).values())
             optional = [service.listener for service in servers if service is not None]
             inherited = (listener.fileno(), *(descriptor for descriptor in optional if descriptor is not None))
-            return Watchdog((SUPERVISE_COMMAND, plan.to_argument()), inherited, terminal.try_print_message).run()
+            return Watchdog((SUPERVISE_COMMAND, plan.to_json()), inherited, terminal.try_print_message).run()
     finally:
         os.close(lock)
 
@@ -115,7 +115,7 @@ def _bind_identity_port(options: UpOptions, listeners: ExitStack, timeout_second
         return None
     next_step = "choose another port with --identity-port"
     listener = listeners.enter_context(
-        _bind_derived_port(options.host, options.port)
+        _bind_identity_service_port(options.host, options.port)
         if options.derives_identity_port
         else bind_listener(options.host, options.identity_port, next_step, timeout_seconds)
     )
@@ -132,7 +132,7 @@ def _bind_tls_server_ports(options: UpOptions, listeners: ExitStack, timeout_sec
     return replace(options, **bound)
 
 
-def _bind_derived_port(host: str, front_end_port: int) -> socket.socket:
+def _bind_identity_service_port(host: str, front_end_port: int) -> socket.socket:
     """Listen on the front end's port plus a fixed offset, or on any free port if that is not possible.
 
     The fixed offset keeps the URL the same across restarts.
@@ -186,7 +186,7 @@ def build_plan(
     names = () if options.tls_cert is None else read_certificate_names(options.tls_cert)
     checked = {
         **{
-            name: _resolve_tls_server(server, options.host, names)
+            name: _resolve_tls_paths_and_names(server, options.host, names)
             for name, server in select_tls_servers(options).items()
         },
         "port": port,
@@ -213,7 +213,9 @@ def build_plan(
     )
 
 
-def _resolve_tls_server(server: TlsServerSettings, host: str, front_end_names: Sequence[str]) -> TlsServerSettings:
+def _resolve_tls_paths_and_names(
+    server: TlsServerSettings, host: str, front_end_names: Sequence[str]
+) -> TlsServerSettings:
     return replace(
         server,
         tls_cert=_resolve_optional_file(server.tls_cert),

@@ -15,10 +15,10 @@ from keystead.admin.domain import files
 from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
 from keystead.admin.domain.requests import RequestOptions, write_request
 from keystead.admin.output.formatting import format_command, format_start_command
-from keystead.admin.recovery.member import RecoveryMember, create_member, open_member, select_passphrase
+from keystead.admin.recovery.member import RecoveryMember, create_offline_module, load_offline_module, select_passphrase
 from keystead.core.domain import change_request
 from keystead.core.domain.change_request import ApprovedRequest, RecoverDomain
-from keystead.core.domain.recovery import plan_next_change
+from keystead.core.domain.recovery import plan_next_recovery_step
 from keystead.core.domain.state import DomainState, Member, MemberRole
 from keystead.core.protocols.module_session.messages import (
     UNSOLICITED_CALL_NUMBER,
@@ -31,7 +31,7 @@ from keystead.errors import ForbiddenError, FormatError, NotFoundError, Refusal,
 from keystead.host import data_directory, safe_paths, service_names, system
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
 from keystead.identifiers import ModuleId
-from keystead.persistence.domain_directory import DomainDirectory, DomainDocuments
+from keystead.persistence.domain_directory import DomainDirectory, DomainTokenFiles
 from keystead.primitives import process_hardening, secret, self_test
 from keystead.primitives.randomness import SystemRandomness
 from keystead.services.security_module.state import module_file, root_slot, store
@@ -140,7 +140,7 @@ def select_recovery_member(state: DomainState, name: str | None, former: Abstrac
     return msgspec.structs.replace(matches[0], role=MemberRole.ACTIVE)
 
 
-def create_modules(data: Path, state: DomainState) -> list[Member]:
+def create_replacement_modules(data: Path, state: DomainState) -> list[Member]:
     """Create the modules that replace the lost ones, each in its own directory, and return them as members.
 
     Reuses the modules that an earlier run created. Otherwise creates as many as a first start does.
@@ -162,8 +162,10 @@ def create_modules(data: Path, state: DomainState) -> list[Member]:
 def _load_or_create_module(directory: Path) -> Member:
     """Load the security module stored in ``directory``, or create one there; return its ``Member`` record."""
     disk, randomness = system.HostDisk(directory), SystemRandomness()
-    identity = store.open_state_store(root_slot.FileRootSecretStorage(disk, randomness), disk, randomness).identity
-    return Member.from_public_keys(directory.name, identity.signing.public, identity.sealing.public, identity.slot)
+    identity = store.open_state_store(root_slot.RootSecretsInFiles(disk, randomness), disk, randomness).identity
+    return Member.from_public_keys(
+        directory.name, identity.signing.public_key, identity.sealing.public_key, identity.slot
+    )
 
 
 def list_modules_added_by_recovery(data: Path, state: DomainState, approved: ApprovedRequest) -> list[str]:
@@ -172,7 +174,7 @@ def list_modules_added_by_recovery(data: Path, state: DomainState, approved: App
     Raises OperatorError if the request is not a recovery step, or if the modules are not in the data directory.
     """
     change = change_request.CODEC.decode(approved.request).change
-    if isinstance(change, change_request.ChangePlacement):
+    if isinstance(change, change_request.ReplaceDomainAttributes):
         return []
     if not isinstance(change, RecoverDomain):
         raise ForbiddenError("the request is not a recovery request", "write one with keystead recovery begin")
@@ -185,13 +187,13 @@ def list_modules_added_by_recovery(data: Path, state: DomainState, approved: App
     return names
 
 
-def create_recovery_member(
+def create_offline_recovery_member(
     medium: RecoveryMemberFiles, source: DomainDocumentLocation, output: Path, *, as_json: bool
 ) -> int:
     """Create a recovery member, and write its identity to a file."""
     domain, passphrase = read_domain(source), choose_passphrase(medium.passphrase_file)
     _harden_process()
-    with create_member(medium.directory, domain, passphrase) as member:
+    with create_offline_module(medium.directory, domain, passphrase) as member:
         identity = member.get_public_identity()
     _write_response(output, identity, ("add-module", "recovery", f"file:{output}", "--offline"), as_json=as_json)
     if not as_json:
@@ -241,7 +243,9 @@ def begin_recovery(data: Path, name: str | None, options: RequestOptions) -> int
     returning = select_recovery_member(domain.state, name, former)
     _harden_process()
     with _lock_data_directory(data):
-        change = plan_next_change(domain.state, returning, create_modules(data.resolve(), domain.state))
+        change = plan_next_recovery_step(
+            domain.state, returning, create_replacement_modules(data.resolve(), domain.state)
+        )
     return write_request(source, domain, change, options)
 
 
@@ -252,11 +256,11 @@ def finish_recovery(data: Path, approved: Path, medium: RecoveryMemberFiles, *, 
     """
     request, domain = files.read_approved_request(approved), read_domain(DomainDocumentLocation(data=data))
     names = list_modules_added_by_recovery(data.resolve(), domain.state, request)
-    documents = DomainDocuments(system.HostDisk(data.resolve() / data_directory.DOMAIN_DIRECTORY, public=True))
+    documents = DomainTokenFiles(system.HostDisk(data.resolve() / data_directory.DOMAIN_DIRECTORY, public=True))
     with _lock_data_directory(data), _open_recovery_member(medium, domain) as member:
         if names:
             service_names.write_module_list(data.resolve(), names)
-        version = member.install_request(request, documents)
+        version = member.apply_approved_change(request, documents)
     if as_json:
         print_json({"installed": version, "modules": names})
     elif names:
@@ -281,7 +285,7 @@ def _harden_process() -> None:
 def _open_recovery_member(medium: RecoveryMemberFiles, domain: DomainDirectory) -> Iterator[RecoveryMember]:
     """Load the offline recovery module from its files, and yield it. A Refusal is re-raised as OperatorError."""
     _harden_process()
-    with open_member(
+    with load_offline_module(
         medium.directory, domain, select_passphrase(medium.directory, read_passphrases(medium.passphrase_file))
     ) as member:
         try:

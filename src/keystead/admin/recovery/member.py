@@ -18,7 +18,7 @@ from keystead.core.protocols.module_session.messages import (
 )
 from keystead.errors import ForbiddenError, NotFoundError, OfferMissing, OperatorError, PromiseBroken, Refusal
 from keystead.host.system import HostClock, HostDisk
-from keystead.persistence.domain_directory import DomainDirectory, DomainDocuments
+from keystead.persistence.domain_directory import DomainDirectory, DomainTokenFiles
 from keystead.primitives.randomness import SystemRandomness
 from keystead.primitives.secret import Secret
 from keystead.services.security_module.membership.membership import Membership
@@ -36,9 +36,9 @@ class RecoveryMember:
     def get_public_identity(self) -> PublicIdentity:
         """Return the member's public keys."""
         identity = self._state_store.identity
-        public = identity.signing.public
+        public = identity.signing.public_key
         return PublicIdentity(
-            public.ed25519, public.mldsa65, identity.sealing.public, identity.slot, identity.fingerprint
+            public.ed25519, public.mldsa65, identity.sealing.public_key, identity.slot, identity.fingerprint
         )
 
     def propose_sealing_key(self) -> ProposedSealingKeyResponse:
@@ -52,20 +52,20 @@ class RecoveryMember:
         """Return a signed statement that the old private keys are destroyed; raises Refusal if the member is active."""
         return SealingKeyDestructionResponse(self._membership.attest_sealing_key_destruction())
 
-    def install_request(self, approved: ApprovedRequest, documents: DomainDocuments) -> int:
+    def apply_approved_change(self, approved: ApprovedRequest, documents: DomainTokenFiles) -> int:
         """Apply an approved domain change on this member alone, and return the new domain version.
 
         The resulting domain token is published to ``documents``. Each step is durable, so the same request can be
         resumed after an interruption. If this raises Refusal, nothing was published.
         """
         now, version = HostClock().now(), self._membership.installed_domain.state.version + 1
-        token = documents.installing_token
-        if token is None or self._membership.promised_token_hash != hash_token(token):
+        token = documents.pending_domain_token
+        if token is None or self._membership.pending_domain_token_hash != hash_token(token):
             token = self._membership.build_next_token(change_request.APPROVED_REQUEST_CODEC.encode(approved), now)
             documents.publish_pending_token(token)
         elif BODY_CODEC.decode(CODEC.decode(token).body).approved != approved:
             raise PromiseBroken("a different recovery request is still in progress, and must be finished first")
-        promise = self._membership.promise_to_install(token, None, now)
+        promise = self._membership.promise_to_install_domain_token(token, None, now)
         documents.publish_installed_token(version, token, {self._state_store.identity.id: promise})
         self._membership.install_token(token, (promise,), b"", now)
         return version
@@ -76,10 +76,10 @@ class RecoveryMember:
         Raises OperatorError if ``domain`` conflicts with, or is older than, what this member has already applied.
         """
         try:
-            self._membership.adopt_genesis(domain.genesis)
+            self._membership.install_genesis_document(domain.genesis)
             for predecessor, successor in domain.iter_verified_tokens():
                 if successor.state.version > self._membership.installed_domain.state.version:
-                    promises = domain.read_install_promises(predecessor, successor)
+                    promises = domain.read_promises_to_install(predecessor, successor)
                     self._membership.install_token(successor.encoded, promises, b"", HostClock().now())
         except OfferMissing:
             raise ForbiddenError(
@@ -105,7 +105,7 @@ class RecoveryMember:
 
 
 @contextmanager
-def create_member(medium: Path, domain: DomainDirectory, passphrase: Secret) -> Iterator[RecoveryMember]:
+def create_offline_module(medium: Path, domain: DomainDirectory, passphrase: Secret) -> Iterator[RecoveryMember]:
     """Create an offline recovery module in an empty directory, and yield it; raises OperatorError.
 
     ``medium`` is the directory. If it already contains a recovery module, that module is loaded instead.
@@ -126,7 +126,7 @@ def select_passphrase(medium: Path, passphrases: Sequence[Secret]) -> Secret:
     for other in others:
         with suppress(OperatorError):
             for secret in (
-                root_slot.PassphraseRootSecretStorage(HostDisk(medium), SystemRandomness(), other)
+                root_slot.RootSecretsUnderPassphrase(HostDisk(medium), SystemRandomness(), other)
                 .load_secrets()
                 .values()
             ):
@@ -136,7 +136,7 @@ def select_passphrase(medium: Path, passphrases: Sequence[Secret]) -> Secret:
 
 
 @contextmanager
-def open_member(medium: Path, domain: DomainDirectory, passphrase: Secret) -> Iterator[RecoveryMember]:
+def load_offline_module(medium: Path, domain: DomainDirectory, passphrase: Secret) -> Iterator[RecoveryMember]:
     """Load the offline recovery module whose files are in ``medium``, and yield it; raises OperatorError."""
     if not (medium / module_file.FILE_NAME).is_file():
         raise NotFoundError(
@@ -154,7 +154,7 @@ def _load_member(medium: Path, domain: DomainDirectory, passphrase: Secret) -> I
     try:
         with passphrase:
             state_store = store.open_state_store(
-                root_slot.PassphraseRootSecretStorage(disk, randomness, passphrase), disk, randomness
+                root_slot.RootSecretsUnderPassphrase(disk, randomness, passphrase), disk, randomness
             )
             membership = Membership(state_store, lambda: domain.domain, randomness, lambda _: None)
             membership.install_stored_token()

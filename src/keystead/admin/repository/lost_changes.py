@@ -13,7 +13,7 @@ import msgspec
 
 from keystead.admin.output.formatting import format_command, format_time
 from keystead.admin.status.next_steps import Problem
-from keystead.core.journal import MIN_FORMAT_LEVEL
+from keystead.core.journal import MIN_FORMAT_LEVEL_FOR_JOURNAL
 from keystead.errors import ForbiddenError, NotFoundError, OperatorError, RepositoryError
 from keystead.host.data_directory import DataDirectory, locate_repository
 from keystead.host.system import HostClock
@@ -24,7 +24,7 @@ from keystead.persistence.engine import open_database_context
 from keystead.persistence.journal import SqlJournal
 from keystead.persistence.journal_pending import has_journal
 from keystead.persistence.lost_changes import LossSummary
-from keystead.persistence.schema import SqlFormatLevelRepository
+from keystead.persistence.schema import SqlDataFormatLevelRepository
 
 T = TypeVar("T")
 LOST_CHANGES_DOCS_PATH: Final = "docs/how-to/recover-lost-changes.md"
@@ -53,7 +53,7 @@ def describe_losses(losses: LossSummary) -> str:
     return text if losses.is_complete else f"{text}. Earlier changes, to unknown keys, are missing too"
 
 
-async def find_loss_problems(database: Database, data: Path) -> list[Problem]:
+async def check_for_lost_changes(database: Database, data: Path) -> list[Problem]:
     """Return a ``Problem`` for ``keystead status`` to show if the database has lost committed changes to keys.
 
     Raises RepositoryError.
@@ -70,7 +70,7 @@ async def find_loss_problems(database: Database, data: Path) -> list[Problem]:
     ]
 
 
-def show_losses(data: Path, *, as_json: bool) -> int:
+def print_lost_changes(data: Path, *, as_json: bool) -> int:
     """Print the committed changes that the database has lost, and the affected keys; raises OperatorError."""
     report = _run_on_database(data, partial(_read_report, as_json=as_json))
     if as_json:
@@ -107,7 +107,7 @@ def recover_lost_changes(data: Path, copy: Path | None, *, as_json: bool) -> int
     return ExitStatus.DONE
 
 
-def accept_loss(data: Path, *, yes: bool, as_json: bool) -> int:
+def accept_lost_changes(data: Path, *, yes: bool, as_json: bool) -> int:
     """Accept that the missing changes are lost, so that hosts stop reporting them; raises OperatorError.
 
     This starts a new epoch of the change journal, in which the hosts' older copies are ignored.
@@ -162,9 +162,9 @@ def _run_on_database(data: Path, action: Callable[[Database], Awaitable[T]]) -> 
         async with open_database_context(locate_repository(data)) as database:
             if not await has_journal(database):
                 raise ForbiddenError("the database has no change journal yet", "start the coordinator, which adds it")
-            if await SqlFormatLevelRepository(database).read_level() < MIN_FORMAT_LEVEL and not await _has_losses(
+            if await SqlDataFormatLevelRepository(
                 database
-            ):
+            ).read_data_format_level() < MIN_FORMAT_LEVEL_FOR_JOURNAL and not await _has_losses(database):
                 raise ForbiddenError(
                     "changes are not recorded until the upgrade is finished",
                     format_command("upgrade", "finish", data=data),

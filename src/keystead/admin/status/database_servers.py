@@ -7,7 +7,7 @@ import msgspec
 
 from keystead.admin.status.next_steps import Problem
 from keystead.core import metrics
-from keystead.core.database_health import MIN_FREE_DISK_BYTES, is_safe_patroni
+from keystead.core.database_health import MIN_FREE_DISK_BYTES, is_patroni_version_failover_safe
 from keystead.core.protocols.monitoring import MonitoringReport
 from keystead.host import builtin_database
 from keystead.services.database.files import OLD_DATA_DIRECTORY
@@ -46,9 +46,13 @@ def list_servers(agent: MonitoringReport | None) -> list[ServerReport]:
     def index_by_host(metric: metrics.Metric) -> dict[str, metrics.Sample]:
         return {sample.labels[0]: sample for sample in samples if sample.metric == metric.name}
 
-    versions = {host: sample.labels[1] for host, sample in index_by_host(metrics.PATRONI_VERSION_SAFE_METRIC).items()}
-    free_bytes = {host: int(sample.value) for host, sample in index_by_host(metrics.DATABASE_DISK_FREE).items()}
-    copies = {host: int(sample.value) for host, sample in index_by_host(metrics.OLD_DATA_DIRECTORIES_GAUGE).items()}
+    versions = {
+        host: sample.labels[1] for host, sample in index_by_host(metrics.PATRONI_SAFE_FOR_FAILOVER_METRIC).items()
+    }
+    free_bytes = {
+        host: int(sample.value) for host, sample in index_by_host(metrics.DATABASE_DISK_FREE_BYTES_METRIC).items()
+    }
+    copies = {host: int(sample.value) for host, sample in index_by_host(metrics.OLD_DATA_DIRECTORIES_METRIC).items()}
     return [
         ServerReport(host, sample.labels[1], versions.get(host), free_bytes.get(host), copies.get(host))
         for host, sample in sorted(index_by_host(metrics.DATABASE_SERVER_STATE_METRIC).items())
@@ -109,7 +113,7 @@ def _find_server_problems(server: ServerReport) -> Iterator[Problem]:
             f"the server on {host} may run a Patroni that loses keys in a failover; the agent here is too old to tell",
             _UPGRADE_ADVICE,
         )
-    elif not is_safe_patroni(server.patroni):
+    elif not is_patroni_version_failover_safe(server.patroni):
         yield Problem(
             f"the server on {host} runs Patroni {server.patroni}, which can lose keys in a failover", _UPGRADE_ADVICE
         )

@@ -29,7 +29,7 @@ async def check_module_versions(config: Path) -> str:
 
 async def _find_version_problem(link: LinkConfiguration) -> str:
     # In a new pod, the link service has only the domain's initial documents until it connects to another host.
-    if link.peers and link.monitoring is not None and not await _is_connected(link.monitoring):
+    if link.peers and link.monitoring is not None and not await _is_connected_to_another_host(link.monitoring):
         return "the link reaches no other host, so it cannot know the newest version of the domain"
     newest = load_pinned_domain(link.domain_directory, link.domain).state.version
     for name, address in link.offers.items():
@@ -38,7 +38,7 @@ async def _find_version_problem(link: LinkConfiguration) -> str:
     return ""
 
 
-async def _is_connected(monitoring: str) -> bool:
+async def _is_connected_to_another_host(monitoring: str) -> bool:
     """Return whether the link service is connected to at least one other host; raises PeerUnavailable."""
     report = await read_report(UnixNetwork(), monitoring)
     return any(sample.value for sample in report.samples if sample.metric == metrics.HOST_CONNECTED_METRIC.name)
@@ -48,5 +48,5 @@ async def _query_domain_version(address: str) -> int:
     """Return the domain version of a module; raises PeerUnavailable, Refusal."""
     client = ModuleClient(UnixNetwork(), address, SystemRandomness())
     async with keep_connected(client):
-        await client.control(Identify())
+        await client.send_admin_request(Identify())
         return 0 if client.greeting is None else client.greeting.version

@@ -14,7 +14,7 @@ from keystead.admin.backup import continuous_status
 from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
 from keystead.admin.kmip import status as kmip_status
 from keystead.admin.output.formatting import create_console, create_table, format_command, format_elapsed
-from keystead.admin.repository.lost_changes import find_loss_problems
+from keystead.admin.repository.lost_changes import check_for_lost_changes
 from keystead.admin.status import database_servers, next_steps, service_checks
 from keystead.admin.status.database_servers import ServerReport
 from keystead.admin.status.next_steps import Problem
@@ -30,7 +30,7 @@ from keystead.errors import OperatorError, PeerUnavailable, Refusal, RepositoryE
 from keystead.host import builtin_database, data_directory, service_names, terminal
 from keystead.host.endpoint import (
     DOMAIN_MEMBERSHIP_HEALTH_COMPONENT,
-    PER_SERVICE_ISOLATION,
+    SEPARATE_UNIX_USERS_MODE,
     Endpoint,
     fetch_component_health,
     format_identity_service_enrollment_hint,
@@ -151,7 +151,7 @@ async def _collect_status(data: Path) -> StatusReport:
     disconnected_hosts = [host.name for host in hosts if not host.connected]
     running = _find_slow_processes(domain, hosts, endpoint.host or url.hostname or "", url.port or 0)
     unit_problems, unwatched = await service_checks.check_systemd_services() if components or domain else ([], [])
-    continuous_backup = await _read_continuous_backup()
+    continuous_backup = await _read_continuous_backup_status()
     return StatusReport(
         healthy=bool(components)
         and all(works for name, works in components.items() if name != "primary")
@@ -194,7 +194,7 @@ async def _collect_status(data: Path) -> StatusReport:
 
 async def _query_domain_status() -> DomainStatus | None:
     try:
-        return await fetch_status(UnixNetwork(), service_names.format_socket_address(service_names.COORDINATOR))
+        return await fetch_status(UnixNetwork(), service_names.format_socket_address(service_names.COORDINATOR_SERVICE))
     except PeerUnavailable:
         return None
 
@@ -202,7 +202,7 @@ async def _query_domain_status() -> DomainStatus | None:
 async def _query_rotation_status() -> RotationStatus | None:
     try:
         return await fetch_rotation_status(
-            UnixNetwork(), service_names.format_socket_address(service_names.COORDINATOR)
+            UnixNetwork(), service_names.format_socket_address(service_names.COORDINATOR_SERVICE)
         )
     except (PeerUnavailable, Refusal):
         return None
@@ -225,7 +225,7 @@ async def _read_key_status(data: Path) -> tuple[int, list[Problem], BackupReport
     """
     async with open_database_context(data_directory.locate_repository(Path())) as database:
         count, homes = await SqlKeyReader(database).count_keys(), await list_domain_keys_used_by_metadata(database)
-        taken, losses = await read_last_backup(database), await find_loss_problems(database, data)
+        taken, losses = await read_last_backup(database), await check_for_lost_changes(database, data)
     try:
         state = read_domain(DomainDocumentLocation(data=Path())).state
     except OperatorError:  # reported among the warnings
@@ -239,8 +239,10 @@ async def _read_key_status(data: Path) -> tuple[int, list[Problem], BackupReport
 
 async def _query_other_hosts() -> list[HostReport]:
     """Return the other hosts of the domain, and whether this host is connected to each."""
-    reports = await read_reports(UnixNetwork(), {service_names.LINK: _find_monitoring_address(service_names.LINK)})
-    report = reports[service_names.LINK]
+    reports = await read_reports(
+        UnixNetwork(), {service_names.HOST_LINK_SERVICE: _find_monitoring_address(service_names.HOST_LINK_SERVICE)}
+    )
+    report = reports[service_names.HOST_LINK_SERVICE]
     samples = () if report is None else report.samples
     return [
         HostReport(sample.labels[0], bool(sample.value))
@@ -254,16 +256,19 @@ async def _query_database_servers(repository: str) -> tuple[list[ServerReport], 
     if not builtin_database.is_builtin_url(repository):
         return [], []
     (agent,) = (
-        await read_reports(UnixNetwork(), {service_names.DATABASE: _find_monitoring_address(service_names.DATABASE)})
+        await read_reports(
+            UnixNetwork(),
+            {service_names.DATABASE_AGENT_SERVICE: _find_monitoring_address(service_names.DATABASE_AGENT_SERVICE)},
+        )
     ).values()
     return database_servers.list_servers(agent), list(database_servers.find_problems(agent))
 
 
-async def _read_continuous_backup() -> continuous_status.ContinuousBackupReport | None:
+async def _read_continuous_backup_status() -> continuous_status.ContinuousBackupReport | None:
     reports = await read_reports(
-        UnixNetwork(), {service_names.COORDINATOR: _find_monitoring_address(service_names.COORDINATOR)}
+        UnixNetwork(), {service_names.COORDINATOR_SERVICE: _find_monitoring_address(service_names.COORDINATOR_SERVICE)}
     )
-    return continuous_status.summarize_continuous_backup(reports[service_names.COORDINATOR])
+    return continuous_status.summarize_continuous_backup(reports[service_names.COORDINATOR_SERVICE])
 
 
 def find_backup_warnings(backup: BackupReport | None, data: Path) -> list[str]:
@@ -279,9 +284,9 @@ async def _collect_service_warnings() -> list[str]:
     warnings: list[str] = []
     now = HostClock().now() / 1000
     for service, find_warnings in (
-        (service_names.CRYPTOGRAPHY, partial(_find_front_end_warnings, now=now)),
-        (service_names.AUTHENTICATION, partial(_find_authentication_warnings, now=now)),
-        (service_names.KMIP, partial(_find_kmip_service_warnings, now=now)),
+        (service_names.FRONT_END_SERVICE, partial(_find_front_end_warnings, now=now)),
+        (service_names.AUTHENTICATION_SERVICE, partial(_find_authentication_warnings, now=now)),
+        (service_names.KMIP_SERVICE, partial(_find_kmip_service_warnings, now=now)),
     ):
         addresses = list_worker_addresses(_find_monitoring_address(service))
         reports = await read_reports(
@@ -291,7 +296,7 @@ async def _collect_service_warnings() -> list[str]:
             warnings += find_warnings(report)
         if any(reports.values()):
             warnings += find_process_warnings(reports)
-        if service == service_names.CRYPTOGRAPHY:
+        if service == service_names.FRONT_END_SERVICE:
             warnings += find_module_count_warnings(len(reports), len(service_names.read_module_list(Path())))
     return list(dict.fromkeys(warnings))
 
@@ -333,7 +338,7 @@ def find_process_warnings(reports: Mapping[str, MonitoringReport | None]) -> lis
 
 def _find_monitoring_address(service: str) -> str:
     """Return a service's monitoring address. In production, it is derived from the coordinator socket's symlink."""
-    coordinator = parse_socket_path(service_names.format_socket_address(service_names.COORDINATOR))
+    coordinator = parse_socket_path(service_names.format_socket_address(service_names.COORDINATOR_SERVICE))
     if coordinator.is_symlink():
         return f"unix:{coordinator.readlink().parent.parent / service / 'monitoring'}"
     return service_names.format_monitoring_address(service)
@@ -341,7 +346,10 @@ def _find_monitoring_address(service: str) -> str:
 
 def find_clock_warnings(front_end: MonitoringReport) -> list[str]:
     """Return a warning if clocks differ enough for another host's modules to reject this host's requests."""
-    names = {metrics.HOST_CLOCK_OFFSET.name: "that of {}", metrics.DATABASE_CLOCK_OFFSET.name: "that of the database"}
+    names = {
+        metrics.HOST_CLOCK_OFFSET_METRIC.name: "that of {}",
+        metrics.DATABASE_CLOCK_OFFSET_METRIC.name: "that of the database",
+    }
     differing = [
         f"{names[sample.metric].format(*sample.labels)} is {abs(sample.value):.0f} s "
         f"{'ahead' if sample.value > 0 else 'behind'}"
@@ -390,7 +398,7 @@ def find_identity_store_warnings(authentication: MonitoringReport) -> list[str]:
     """
     values = {sample.metric: sample.value for sample in authentication.samples}
     warnings = []
-    if values.get(metrics.IDENTITY_STORE_ROLLBACKS.name):
+    if values.get(metrics.IDENTITY_STORE_ROLLBACKS_METRIC.name):
         warnings.append(
             "the database had older users and access keys than this host, which stored the newest again: was it "
             "restored? See docs/how-to/users-and-roles.md"
@@ -400,7 +408,7 @@ def find_identity_store_warnings(authentication: MonitoringReport) -> list[str]:
             "the database has newer users under a key that no host gives, so they cannot be changed. If a removed host "
             "may still write there, change that password. Then see docs/how-to/users-and-roles.md"
         )
-    if values.get(metrics.IDENTITY_KEYS_ROTATABLE_METRIC.name) == 0:
+    if values.get(metrics.IDENTITY_STORE_UPGRADED_METRIC.name) == 0:
         warnings.append(
             "one key encrypts users, sessions and buckets, and never ends. Once no upgrade is unfinished, run "
             f"{format_principal_command('replace-keys', Path.cwd())}"
@@ -412,7 +420,7 @@ async def find_upgrade_warnings() -> list[str]:
     """Return a reminder if an upgrade is unfinished. The working directory must be the data directory."""
     try:
         levels = await fetch_format_levels(
-            UnixNetwork(), service_names.format_socket_address(service_names.COORDINATOR)
+            UnixNetwork(), service_names.format_socket_address(service_names.COORDINATOR_SERVICE)
         )
     except (PeerUnavailable, Refusal):
         return []
@@ -435,16 +443,16 @@ async def _find_identity_service_warnings(endpoint: Endpoint, data: Path) -> lis
         return [f"the domain does not list the identity service: {format_identity_service_enrollment_hint(data)}"]
     failures = [] if components and all(components.values()) else ["the identity service does not work: read its log"]
     reports = await read_reports(
-        UnixNetwork(), {service_names.IDENTITY: _find_monitoring_address(service_names.IDENTITY)}
+        UnixNetwork(), {service_names.IDENTITY_SERVICE: _find_monitoring_address(service_names.IDENTITY_SERVICE)}
     )
-    return [*failures, *find_identity_name_warnings(reports[service_names.IDENTITY], endpoint.isolation)]
+    return [*failures, *warn_if_any_host_name_accepted(reports[service_names.IDENTITY_SERVICE], endpoint.isolation)]
 
 
-def find_identity_name_warnings(identity: MonitoringReport | None, isolation: str) -> list[str]:
+def warn_if_any_host_name_accepted(identity: MonitoringReport | None, isolation: str) -> list[str]:
     """Return a warning if the identity service of a production host accepts requests signed for any host name."""
     if (
         identity is None
-        or isolation != PER_SERVICE_ISOLATION
+        or isolation != SEPARATE_UNIX_USERS_MODE
         or metrics.ACCEPTED_HOST_NAME_COUNT_METRIC.sample(0) not in identity.samples
     ):
         return []

@@ -8,13 +8,13 @@ import msgspec
 
 from keystead.admin.output.formatting import format_command
 from keystead.admin.provision import systemd_units
-from keystead.core.domain.installation import InstallationStage
+from keystead.core.domain.installation import TokenInstallationStage
 from keystead.core.protocols.coordination import DomainStatus, ModuleStatus, RotationStatus
 from keystead.core.protocols.monitoring import MonitoringReport
 from keystead.errors import RepositoryError
 from keystead.host import service_names
 from keystead.host.data_directory import LOG_DIRECTORY
-from keystead.host.endpoint import SINGLE_USER_ISOLATION
+from keystead.host.endpoint import SHARED_UNIX_USER_MODE
 
 _COMPONENT_PROBLEMS: Final[Mapping[str, tuple[str, str]]] = {
     "modules": ("no security module answers", "see the modules below, and never delete their files"),
@@ -63,9 +63,9 @@ def find_problems(
     ``running`` lists the modules that accept connections. It also contains ``FRONT_END_OR_COORDINATOR_RUNNING`` if
     either of those two does. A service that accepts connections but does not respond is slow rather than stopped.
     """
-    has_supervisor = isolation == SINGLE_USER_ISOLATION
+    has_supervisor = isolation == SHARED_UNIX_USER_MODE
     if not components and domain is None and FRONT_END_OR_COORDINATOR_RUNNING in running:
-        log = _suggest_reading_log(service_names.CRYPTOGRAPHY, data, has_supervisor=has_supervisor)
+        log = _suggest_reading_log(service_names.FRONT_END_SERVICE, data, has_supervisor=has_supervisor)
         yield Problem("the service runs, but does not answer in time", _OVERLOAD_ADVICE + log)
         return
     if not components and domain is None:
@@ -79,7 +79,7 @@ def find_problems(
     if not components:
         yield Problem(
             "the front end does not answer",
-            _suggest_reading_log(service_names.CRYPTOGRAPHY, data, has_supervisor=has_supervisor),
+            _suggest_reading_log(service_names.FRONT_END_SERVICE, data, has_supervisor=has_supervisor),
         )
     for name, works in components.items():
         if not works and name in _COMPONENT_PROBLEMS:
@@ -88,7 +88,7 @@ def find_problems(
     if domain is None:
         yield Problem(
             "the coordinator does not answer, so the domain cannot change, and no key ends or rotates",
-            _suggest_reading_log(service_names.COORDINATOR, data, has_supervisor=has_supervisor),
+            _suggest_reading_log(service_names.COORDINATOR_SERVICE, data, has_supervisor=has_supervisor),
         )
     else:
         yield from _find_domain_problems(domain, data, disconnected_hosts, running)
@@ -114,7 +114,7 @@ def _describe_pending_domain_change(domain: DomainStatus, data: Path) -> Problem
     # To cancel a pending domain token, every member must confirm that it has not installed it. That includes members
     # that the token removes, for which the installation itself does not wait.
     unreachable = [module.name for module in domain.modules if module.name and not module.reachable]
-    can_be_abandoned = domain.stage != InstallationStage.SPREADING.name.lower()
+    can_be_abandoned = domain.stage != TokenInstallationStage.SPREADING.name.lower()
     if can_be_abandoned and not all(module.reachable for module in awaited):
         lost = [word for name in unreachable for word in ("--lost", name)]
         abandon = format_command("domain", "request", "abandon", *lost, data=data)
@@ -129,7 +129,9 @@ def find_rotation_problems(rotation: RotationStatus | None, data: Path) -> Itera
         yield Problem(f"the rotation of domain keys {why}", f"see {format_command('rotation', 'status', data=data)}")
 
 
-def find_unit_problems(reports: Mapping[str, MonitoringReport | None], slow: Collection[str] = ()) -> Iterator[Problem]:
+def find_systemd_service_problems(
+    reports: Mapping[str, MonitoringReport | None], slow: Collection[str] = ()
+) -> Iterator[Problem]:
     """Yield a problem for each systemd service in ``reports`` that is down, slow or not ready.
 
     This covers the services that the front end and the coordinator do not monitor. ``slow`` lists the services that

@@ -50,13 +50,13 @@ async def check_configured_services(directory: Path) -> tuple[list[Problem], lis
             problems.append(Problem(error.problem, error.next_step))
     reports = await read_reports(UnixNetwork(), addresses)
     slow = [service for service, report in reports.items() if report is None and is_listening(addresses[service])]
-    return [*problems, *next_steps.find_unit_problems(reports, slow)], _find_unmonitored_service_warnings(
+    return [*problems, *next_steps.find_systemd_service_problems(reports, slow)], _warn_about_unmonitored_services(
         directory, addresses
     )
 
 
-def _find_unmonitored_service_warnings(directory: Path, addresses: dict[str, str]) -> list[str]:
-    path = directory / f"{service_names.METRICS}.toml"
+def _warn_about_unmonitored_services(directory: Path, addresses: dict[str, str]) -> list[str]:
+    path = directory / f"{service_names.METRICS_SERVICE}.toml"
     try:
         watched = load(path, MetricsConfiguration).processes.values()
     except OperatorError:  # the host has no exporter, or one that reports this error itself
@@ -65,13 +65,13 @@ def _find_unmonitored_service_warnings(directory: Path, addresses: dict[str, str
         f"no alert tells when {systemd_units.format_unit_name(service)} fails: "
         f'add {service} = "{address}" to [processes] in {path}'
         for service, address in addresses.items()
-        if address not in watched and service != service_names.METRICS
+        if address not in watched and service != service_names.METRICS_SERVICE
     ]
 
 
 def is_keystead_running(host: str, port: int) -> bool:
     """Return whether the coordinator or the front end accepts connections, however slowly it responds."""
-    if is_listening(service_names.format_socket_address(service_names.COORDINATOR)):
+    if is_listening(service_names.format_socket_address(service_names.COORDINATOR_SERVICE)):
         return True
     try:
         socket.create_connection((host, port), _CONNECT_TIMEOUT_SECONDS).close()

@@ -72,7 +72,7 @@ class SessionStore:
         return _hash_secret(secret)
 
     def _generate_secret(self) -> str:
-        return urlsafe_b64encode(self._randomness.token(_SECRET_BYTES)).rstrip(b"=").decode()
+        return urlsafe_b64encode(self._randomness.generate_bytes(_SECRET_BYTES)).rstrip(b"=").decode()
 
 
 def _hash_secret(secret: str) -> bytes:

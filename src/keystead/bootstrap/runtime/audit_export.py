@@ -9,14 +9,14 @@ from keystead.bootstrap.runtime.trust_anchors import load_trusted_key
 from keystead.core.audit.archiving import RetentionPolicy
 from keystead.core.ports import ChannelHandler, Clock, Network
 from keystead.errors import Refusal
-from keystead.host.config.schema import AuditedConfiguration
+from keystead.host.config.schema import AuditTrailConfiguration
 from keystead.transport.audit_trail_server import ArchivableTrail, ArchiverConnection, RemovalPolicy
 
 
 @asynccontextmanager
 async def serve_audit_trail(
     trail: ArchivableTrail,
-    configuration: AuditedConfiguration,
+    configuration: AuditTrailConfiguration,
     network: Network,
     clock: Clock,
     on_refusal: Callable[[Refusal], object],

@@ -70,10 +70,10 @@ def _serve_http(port: int, report: ReadReport, monitoring: str | None) -> Callab
 
 def _read_process_samples(started: float) -> Iterator[Sample]:
     """Yield the metrics that every process reports about itself, under their standard Prometheus names."""
-    yield metrics.PROCESS_START_TIME.sample(started)
-    yield metrics.CPU_SECONDS.sample(time.process_time())
+    yield metrics.PROCESS_START_TIME_METRIC.sample(started)
+    yield metrics.CPU_SECONDS_METRIC.sample(time.process_time())
     with suppress(OSError):  # no proc file system
-        yield metrics.RESIDENT_MEMORY_BYTES.sample(
+        yield metrics.RESIDENT_MEMORY_BYTES_METRIC.sample(
             int((_PROC_SELF_DIRECTORY / "statm").read_text().split()[1]) * PAGESIZE
         )
-        yield metrics.OPEN_FILE_DESCRIPTORS.sample(sum(1 for _ in (_PROC_SELF_DIRECTORY / "fd").iterdir()))
+        yield metrics.OPEN_FILE_DESCRIPTORS_METRIC.sample(sum(1 for _ in (_PROC_SELF_DIRECTORY / "fd").iterdir()))

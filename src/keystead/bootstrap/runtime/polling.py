@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import Awaitable, Callable
 
 
-async def poll_and_report(
+async def reload_periodically(
     interval_seconds: float, reload: Callable[[], Awaitable[str]], report: Callable[[str], object]
 ) -> None:
     """Call ``reload`` at an interval until cancelled, and report each problem once.

@@ -23,8 +23,8 @@ from keystead.persistence.engine import (
     format_display_name,
     open_database,
     open_standbys,
-    require_known_revision,
-    wait_for_server_list,
+    require_supported_database_schema,
+    wait_for_database_address,
 )
 from keystead.transport.clients import key_store_client
 from keystead.transport.modules import module_pool, session_keeper
@@ -34,7 +34,7 @@ if TYPE_CHECKING:
     from keystead.persistence.standbys import PostgresqlStandbys
 
 
-class WorkerCoordination(msgspec.Struct, frozen=True):
+class WorkerProcessSettings(msgspec.Struct, frozen=True):
     """Which module this worker process prefers, and how it invalidates the caches of the host's other workers."""
 
     own_module: int | None = None
@@ -43,7 +43,7 @@ class WorkerCoordination(msgspec.Struct, frozen=True):
     """Cache invalidation stamps for ``RecordsCache``; None if no other process on the host serves the region."""
 
 
-SINGLE_WORKER_COORDINATION: Final = WorkerCoordination()
+SINGLE_WORKER_SETTINGS: Final = WorkerProcessSettings()
 
 
 class ServedRegion(msgspec.Struct, frozen=True):
@@ -97,15 +97,15 @@ class ServedRegion(msgspec.Struct, frozen=True):
         )
 
 
-def build_served_region(
-    configuration: schema.KeyRegionConfiguration,
+def build_components_for_region(
+    configuration: schema.RegionWithDatabaseConfiguration,
     domains: Mapping[Region, domain_directory.DomainDirectory],
     identity: session_keeper.OperatorIdentity,
     network: Network,
     clock: Clock,
     randomness: Randomness,
     max_keys: int = MAX_KEYS_PER_ACCOUNT,
-    sharing: WorkerCoordination = SINGLE_WORKER_COORDINATION,
+    sharing: WorkerProcessSettings = SINGLE_WORKER_SETTINGS,
 ) -> ServedRegion:
     """Construct the components that serve a region.
 
@@ -147,9 +147,9 @@ def build_served_region(
 
 async def require_readable_repository(repository: str) -> None:
     """Raise OperatorError unless the key repository's database can be read and has a supported schema."""
-    await wait_for_server_list(repository)
+    await wait_for_database_address(repository)
     try:
-        await require_known_revision(repository)
+        await require_supported_database_schema(repository)
     except RepositoryUnavailable as error:
         raise OperatorError(
             f"cannot read the key repository {format_display_name(repository)}: {error}",

@@ -13,7 +13,7 @@ from typing import Final, Protocol, TypeAlias, TypeVar
 
 import msgspec
 
-from keystead.bootstrap.runtime.polling import poll_and_report
+from keystead.bootstrap.runtime.polling import reload_periodically
 from keystead.bootstrap.runtime.trust_anchors import load_pinned_domain
 from keystead.core.domain.state import derive_operator_id
 from keystead.core.text import to_utf8
@@ -43,7 +43,7 @@ def load_operator_identity(key_file: str) -> OperatorIdentity:
             f"{key_file} is not an OpenSSH Ed25519 private key without a passphrase",
             "check the configuration field operator_key",
         ) from None
-    return OperatorIdentity(operator=derive_operator_id(key.public), key=key)
+    return OperatorIdentity(operator=derive_operator_id(key.public_key), key=key)
 
 
 def load_pinned_domains(regions: Sequence[schema.RegionConfiguration]) -> dict[Region, DomainDirectory]:
@@ -96,13 +96,13 @@ async def watch_module_addresses(
 
     async def reload() -> str:
         try:
-            configuration = other_hosts.load_with_other_hosts(config, kind)
+            configuration = other_hosts.load_config_with_peer_addresses(config, kind)
         except OperatorError as error:
             return error.problem
         use(configuration)
         return ""
 
-    await poll_and_report(CONFIGURATION_POLL_INTERVAL_SECONDS, reload, report)
+    await reload_periodically(CONFIGURATION_POLL_INTERVAL_SECONDS, reload, report)
 
 
 class ReloadableFiles(Protocol):
@@ -122,7 +122,7 @@ async def watch_identity_store(refresh: Callable[[], Awaitable[object]], report:
             return str(error)
         return ""
 
-    await poll_and_report(IDENTITY_STORE_POLL_INTERVAL_SECONDS, reload, report)
+    await reload_periodically(IDENTITY_STORE_POLL_INTERVAL_SECONDS, reload, report)
 
 
 async def watch_certificate(
@@ -138,7 +138,7 @@ async def watch_certificate(
             return error.problem
         return ""
 
-    await poll_and_report(CONFIGURATION_POLL_INTERVAL_SECONDS, reload, report)
+    await reload_periodically(CONFIGURATION_POLL_INTERVAL_SECONDS, reload, report)
 
 
 def create_module_address_updater(

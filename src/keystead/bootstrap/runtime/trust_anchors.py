@@ -9,7 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Final
 
-from keystead.bootstrap.runtime.polling import poll_and_report
+from keystead.bootstrap.runtime.polling import reload_periodically
 from keystead.core.domain.state import DomainState
 from keystead.core.text import decode_text
 from keystead.errors import FormatError, OperatorError, Refusal
@@ -52,7 +52,7 @@ def load_pinned_domain(directory: str, domain: str) -> DomainDirectory:
         ) from None
 
 
-class PartnerDomains:
+class TrustedRegions:
     """The newest known states of other regions' domains. ``refresh`` may run in another thread."""
 
     def __init__(self, file: Path) -> None:
@@ -65,7 +65,7 @@ class PartnerDomains:
         """Return the state of a region's domain; None if none is configured or the file is not loaded yet."""
         return None if self._states is None else self._states.get(region)
 
-    def is_region_untrusted(self, region: Region) -> bool:
+    def is_known_to_exclude(self, region: Region) -> bool:
         """Return whether the region is known to be untrusted: the list of trusted regions is loaded and lacks it."""
         return self._states is not None and region not in self._states
 
@@ -76,7 +76,7 @@ class PartnerDomains:
         """
         if not self._file.is_file():
             return
-        partners = load(self._file, schema.PartnersConfiguration).partners
+        partners = load(self._file, schema.TrustedRegionsConfiguration).partners
         states = {}
         for partner in partners:
             location = (partner.domain_directory, partner.domain)
@@ -87,7 +87,7 @@ class PartnerDomains:
         self._states = states
 
 
-async def watch_partner_domains(partners: PartnerDomains, report: Callable[[str], object]) -> None:
+async def watch_partner_domains(partners: TrustedRegions, report: Callable[[str], object]) -> None:
     """Keep the states of other regions' domains up to date until cancelled; report each new problem once."""
     # From Python 3.13, creating the default executor calls sched_getaffinity, which the seccomp filter forbids.
     executor = ThreadPoolExecutor(1)
@@ -100,4 +100,4 @@ async def watch_partner_domains(partners: PartnerDomains, report: Callable[[str]
         return ""
 
     with executor:
-        await poll_and_report(PARTNER_DOMAIN_POLL_INTERVAL_SECONDS, reload, report)
+        await reload_periodically(PARTNER_DOMAIN_POLL_INTERVAL_SECONDS, reload, report)

@@ -25,7 +25,7 @@ from keystead.host.terminal import read_startup_error
 
 INITIAL_RESTART_DELAY_SECONDS: Final = 0.01
 MAX_RESTART_DELAY_SECONDS: Final = 5.0
-MAX_FAILED_START_RETRY_DELAY_SECONDS: Final = 60.0
+MAX_STARTUP_BACKOFF_SECONDS: Final = 60.0
 """Maximum delay between restarts of a service that cannot start until an operator acts."""
 STABLE_UPTIME_SECONDS: Final = 5.0
 """After this uptime a process counts as stable, and its restart delay is reset."""
@@ -123,12 +123,14 @@ class Supervisor:
                     event = f"cannot start and is tried again: {refusal}"
                     is_new = repeats.admit_event(event, started) is not None
                     if not refusal.is_transient:
-                        max_delay = MAX_FAILED_START_RETRY_DELAY_SECONDS
+                        max_delay = MAX_STARTUP_BACKOFF_SECONDS
                         self._handle_startup_error(child, refusal)
             uptime = loop.time() - started
             if is_new and (not self.startup_error.done() or self.startup_error.cancelled()):
                 self._report(f"{spec.name} {event}; its log is {spec.log}")
-            await asyncio.sleep(restarts.next_delay(uptime, max_delay) * (1 + self._randomness.token(1)[0] / 256))
+            await asyncio.sleep(
+                restarts.next_delay(uptime, max_delay) * (1 + self._randomness.generate_bytes(1)[0] / 256)
+            )
 
     def _handle_startup_error(self, child: _Child, refusal: OperatorError) -> None:
         """Record that a process cannot start, and abort Keystead's startup unless a redundant process remains."""

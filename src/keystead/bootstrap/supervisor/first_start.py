@@ -12,7 +12,7 @@ import msgspec
 
 from keystead.core.domain import change_request, genesis
 from keystead.core.domain.change_request import AddDomainKey, ApprovedRequest, ChangeRequest
-from keystead.core.domain.genesis import Genesis, MemberSignature
+from keystead.core.domain.genesis import GenesisDocument, MemberSignature
 from keystead.core.domain.quorum import (
     KEY_ROTATION_REQUEST_KINDS,
     KeyRotationQuorumRule,
@@ -22,7 +22,7 @@ from keystead.core.domain.quorum import (
 from keystead.core.domain.state import Member, Operator, Permission
 from keystead.core.format_level import MAX_SUPPORTED_FORMAT_LEVEL
 from keystead.core.ports import Clock, Network, Randomness
-from keystead.core.protocols.coordination import InstallTokenRequest, sign_install_token_request
+from keystead.core.protocols.coordination import InstallDomainTokenRequest, sign_request_to_install_token
 from keystead.core.protocols.module_session import messages
 from keystead.errors import ForbiddenError, FormatError, OperatorError, PeerUnavailable, Refusal, RepositoryUnavailable
 from keystead.host import endpoint, service_names, system
@@ -30,9 +30,9 @@ from keystead.host.config import supervised
 from keystead.host.config.service_table import SERVICES
 from keystead.host.data_directory import DOMAIN_DIRECTORY, DataDirectory, Installation, RegionDirectory
 from keystead.host.plan import ProcessSpec, StartupPlan
-from keystead.host.service_permissions import DOMAIN_PERMISSION_BY_SERVICE
+from keystead.host.service_permissions import OPERATOR_PERMISSION_BY_SERVICE
 from keystead.identifiers import AccountId, DomainId
-from keystead.persistence.domain_directory import GENESIS_FILE, publish_genesis
+from keystead.persistence.domain_directory import GENESIS_FILE, publish_genesis_document
 from keystead.persistence.domain_tokens import is_database_unused
 from keystead.persistence.engine import format_display_name, open_database_context, upgrade
 from keystead.primitives.openssh import OperatorKey
@@ -41,15 +41,15 @@ from keystead.services.authentication.credentials import CredentialStore
 from keystead.transport.clients.coordinator_client import install_domain_token
 from keystead.transport.modules.module_client import ModuleClient, keep_connected
 
-FIRST_DOMAIN_KEY_REQUEST_LIFETIME_MS: Final = 3_600_000
+CHANGE_REQUEST_LIFETIME_MS: Final = 3_600_000
 _INSTALL_RETRY_INTERVAL_SECONDS: Final = 0.05
 _HUMAN_OPERATOR_PERMISSIONS: Final = frozenset({Permission.GOVERN})
 _INITIAL_PERMISSIONS_BY_SERVICE: Final = {
-    **{service: frozenset({permission}) for service, permission in DOMAIN_PERMISSION_BY_SERVICE.items()},
+    **{service: frozenset({permission}) for service, permission in OPERATOR_PERMISSION_BY_SERVICE.items()},
     # The first coordinator also rotates domain keys by itself, as far as the rules allow that.
-    service_names.COORDINATOR: frozenset({Permission.GOVERN, Permission.CARRY}),
+    service_names.COORDINATOR_SERVICE: frozenset({Permission.GOVERN, Permission.CARRY}),
 }
-_SERVICES_SHARED_BY_REGIONS: Final = frozenset({service_names.AUTHENTICATION, service_names.CRYPTOGRAPHY})
+_SERVICES_SHARED_BY_REGIONS: Final = frozenset({service_names.AUTHENTICATION_SERVICE, service_names.FRONT_END_SERVICE})
 _ALLOW_DESCRIBE_DOMAIN_POLICY: Final = (
     '{"Version":"2012-10-17","Statement":{"Effect":"Allow","Action":["*","keystead:DescribeDomain"],"Resource":"*"}}'
 )
@@ -65,7 +65,7 @@ class InitialOperator(msgspec.Struct, frozen=True):
 
     def to_operator(self) -> Operator:
         """Return this initial operator's entry in the genesis document."""
-        return Operator.from_public_key(self.name, self.key.public, self.permissions)
+        return Operator.from_public_key(self.name, self.key.public_key, self.permissions)
 
 
 async def create_domain(
@@ -83,28 +83,36 @@ async def create_domain(
     sign a change; by default all of them.
     """
     members = [
-        _build_domain_member(name, await client.control(messages.Identify())) for name, client in modules.items()
+        _build_domain_member(name, await client.send_admin_request(messages.Identify()))
+        for name, client in modules.items()
     ]
     body = genesis.encode_body(
-        nonce=randomness.token(32),
+        nonce=randomness.generate_bytes(32),
         created=clock.now(),
         members=members,
         operators=[founder.to_operator() for founder in founders],
         rules=_build_quorum_rules(founders, quorum),
     )
     pin(genesis.compute_domain_id(body))
-    signed = Genesis(body, _sign_genesis_as_initial_operators(body, founders), ())
+    signed = GenesisDocument(body, _sign_genesis_as_initial_operators(body, founders), ())
     signatures = [
         MemberSignature(
-            member.id, _extract_signature(await client.control(messages.SignGenesis(genesis.CODEC.encode(signed))))
+            member.id,
+            _extract_signature(
+                await client.send_admin_request(messages.SignGenesis(genesis.GENESIS_DOCUMENT_CODEC.encode(signed)))
+            ),
         )
         for member, client in zip(members, modules.values(), strict=True)
     ]
-    complete = Genesis(body, signed.operators, tuple(sorted(signatures, key=lambda signature: signature.member)))
-    encoded = genesis.CODEC.encode(complete)
+    complete = GenesisDocument(
+        body, signed.operators, tuple(sorted(signatures, key=lambda signature: signature.member))
+    )
+    encoded = genesis.GENESIS_DOCUMENT_CODEC.encode(complete)
     genesis.verify_genesis(encoded)
     for client in modules.values():
-        if not isinstance(await client.control(messages.AdoptGenesis(encoded)), messages.InstallationResponse):
+        if not isinstance(
+            await client.send_admin_request(messages.AdoptGenesis(encoded)), messages.InstallationResponse
+        ):
             raise FormatError("unexpected response from a module: it did not confirm that it joined the new domain")
     return encoded
 
@@ -123,8 +131,8 @@ async def propose_first_domain_key(
             state.domain,
             state.domain,
             AddDomainKey(),
-            clock.now() + FIRST_DOMAIN_KEY_REQUEST_LIFETIME_MS,
-            randomness.token(16),
+            clock.now() + CHANGE_REQUEST_LIFETIME_MS,
+            randomness.generate_bytes(16),
         )
     )
     approved = ApprovedRequest(
@@ -135,7 +143,7 @@ async def propose_first_domain_key(
             if Permission.GOVERN in founder.permissions
         ),
     )
-    response = await module.control(messages.Propose(change_request.APPROVED_REQUEST_CODEC.encode(approved)))
+    response = await module.send_admin_request(messages.Propose(change_request.APPROVED_REQUEST_CODEC.encode(approved)))
     if not isinstance(response, messages.DomainTokenResponse):
         raise FormatError("unexpected response from the module: expected a domain token")
     return response.token
@@ -226,13 +234,13 @@ async def run_first_start(
     _start_modules(modules, plan, location, supervisor)
     absent = {
         **{
-            name: not (service.is_enabled(plan) and location.is_first)
+            name: not (service.is_enabled(plan) and location.is_initial_region)
             for name, service in SERVICES.items()
             if service.enabled_by
         },
-        service_names.STORAGE: not plan.lists_storage,
-        service_names.IDENTITY: not (
-            plan.lists_identity and location.is_first
+        service_names.STORAGE_SERVICE: not plan.lists_storage,
+        service_names.IDENTITY_SERVICE: not (
+            plan.lists_identity and location.is_initial_region
         ),  # it serves all regions, like users and roles
     }
     people = plan.operators or {
@@ -248,15 +256,15 @@ async def run_first_start(
             for name, file in people.items()
         ),
         *(
-            _load_initial_service_operator(name, plan, location, randomness)
+            _load_signing_key_of_service(name, plan, location, randomness)
             for name in _INITIAL_PERMISSIONS_BY_SERVICE
             if not absent.get(name)
         ),
         *(
             InitialOperator(
                 host,
-                load_or_create_operator_key(service_names.locate_link_service_key(host), host, randomness),
-                _INITIAL_PERMISSIONS_BY_SERVICE[service_names.LINK],
+                load_or_create_operator_key(service_names.locate_key_of_other_host(host), host, randomness),
+                _INITIAL_PERMISSIONS_BY_SERVICE[service_names.HOST_LINK_SERVICE],
             )
             for host in plan.hosts
         ),
@@ -277,14 +285,14 @@ async def run_first_start(
                 _pin_domain(location, name, domain.hex())
 
         genesis = await create_domain(clients, founders, pin, clock, randomness, plan.quorum)
-        publish_genesis(system.HostDisk(location.directory / DOMAIN_DIRECTORY, public=True), genesis)
+        publish_genesis_document(system.HostDisk(location.directory / DOMAIN_DIRECTORY, public=True), genesis)
         served = supervised.RegionSpec(location, pinned[0].hex(), modules, plan.repositories.get(location.region))
         supervisor.add(supervised.prepare_coordinator(served))
         token = await propose_first_domain_key(next(iter(clients.values())), genesis, founders, clock, randomness)
         person = founders[0]
-        request = sign_install_token_request(token, person.to_operator().id, person.key)
+        request = sign_request_to_install_token(token, person.to_operator().id, person.key)
         await install_first_token(
-            network, service_names.format_regional_address(location, service_names.COORDINATOR), request
+            network, service_names.format_regional_address(location, service_names.COORDINATOR_SERVICE), request
         )
     directory = DataDirectory(Path(plan.data) / location.directory)
     credentials = _ensure_root_credentials(plan, location, randomness)
@@ -324,7 +332,7 @@ async def start_modules_of_joining_host(
         )
         async with keep_connected(client):
             identities[name] = messages.expect_response(
-                messages.PublicIdentity, await client.control(messages.Identify())
+                messages.PublicIdentity, await client.send_admin_request(messages.Identify())
             )
     return identities
 
@@ -345,7 +353,7 @@ def _pin_domain(location: RegionDirectory, module: str, domain: str) -> None:
     system.HostDisk(file.parent).write(file.name, domain.encode())
 
 
-def _load_initial_service_operator(
+def _load_signing_key_of_service(
     name: str, plan: StartupPlan, location: RegionDirectory, randomness: Randomness
 ) -> InitialOperator:
     """Load or create a service's signing key, and return the service's entry for the new domain.
@@ -358,7 +366,7 @@ def _load_initial_service_operator(
         else location.directory / service_names.locate_operator_key(name)
     )
     # The link service's operator is named after its host, because other hosts look it up by that name.
-    operator_name = plan.name if name == service_names.LINK else name
+    operator_name = plan.name if name == service_names.HOST_LINK_SERVICE else name
     return InitialOperator(
         operator_name, load_or_create_operator_key(path, name, randomness), _INITIAL_PERMISSIONS_BY_SERVICE[name]
     )
@@ -370,7 +378,7 @@ def load_or_create_operator_key(path: Path, name: str, randomness: Randomness) -
         return OperatorKey.load(path.read_bytes())
     key = OperatorKey.generate(randomness, f"keystead {name}")
     disk = system.HostDisk(path.parent)
-    disk.write(f"{service_names.OPERATOR_KEY_FILE}.pub", f"{key.public.to_line(f'keystead {name}')}\n".encode())
+    disk.write(f"{service_names.OPERATOR_KEY_FILE}.pub", f"{key.public_key.to_line(f'keystead {name}')}\n".encode())
     disk.write(service_names.OPERATOR_KEY_FILE, key.dump())
     return key
 
@@ -379,14 +387,14 @@ def _ensure_root_credentials(
     plan: StartupPlan, location: RegionDirectory, randomness: Randomness
 ) -> endpoint.RootCredentials | None:
     """Return the root user's access key, creating it if this is the first region."""
-    if not location.is_first:
+    if not location.is_initial_region:
         return endpoint.read_credentials(Path(plan.data))
-    credentials = CredentialStore(system.HostDisk(Path(service_names.AUTHENTICATION)), randomness)
+    credentials = CredentialStore(system.HostDisk(Path(service_names.AUTHENTICATION_SERVICE)), randomness)
     policies = (_ALLOW_DESCRIBE_DOMAIN_POLICY,) if plan.allows_domain_view else ()
     return endpoint.RootCredentials(*credentials.create_root(AccountId(plan.account_id), policies))
 
 
-async def install_first_token(network: Network, address: str, request: InstallTokenRequest) -> None:
+async def install_first_token(network: Network, address: str, request: InstallDomainTokenRequest) -> None:
     """Have the coordinator install the first domain token, retrying until the coordinator has become the leader.
 
     The caller must set a timeout.

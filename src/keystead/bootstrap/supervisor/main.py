@@ -68,7 +68,7 @@ def supervise(argument: str, watchdog: int, *, is_restart: bool) -> int:
 
 def _run_startup_plan(argument: str, ready: Callable[[], object], timeout_seconds: float | None) -> None:
     harden_process(strict=False)
-    plan = StartupPlan.from_argument(argument)
+    plan = StartupPlan.from_json(argument)
     os.chdir(plan.data)
     os.umask(0o077)
     for location in plan.region_directories:
@@ -88,8 +88,8 @@ def _prepare_region(plan: StartupPlan, location: RegionDirectory) -> None:
     for subdirectory in (RUN_DIRECTORY, LOG_DIRECTORY):
         (location.directory / subdirectory).mkdir(exist_ok=True)
     trusted = {name: service.is_enabled(plan) for name, service in SERVICES.items() if service.publishes_key}
-    if location.is_first:  # an existing domain may not list it; an operator then adds its key
-        trusted[service_names.IDENTITY] = plan.identity is not None
+    if location.is_initial_region:  # an existing domain may not list it; an operator then adds its key
+        trusted[service_names.IDENTITY_SERVICE] = plan.identity is not None
         trusted |= dict.fromkeys(select_tls_servers(plan), True)
     for name, is_needed in trusted.items():  # modules read its public key when they start
         if is_needed:
@@ -100,7 +100,7 @@ def _prepare_region(plan: StartupPlan, location: RegionDirectory) -> None:
             )
 
 
-def run_first_start_only(plan: StartupPlan, start: FirstStart[T]) -> T:
+def initialize_data_directory(plan: StartupPlan, start: FirstStart[T]) -> T:
     """Initialize a new data directory by calling the function ``start``; raises OperatorError.
 
     Any services that were started for this are stopped again.
@@ -109,12 +109,12 @@ def run_first_start_only(plan: StartupPlan, start: FirstStart[T]) -> T:
     os.chdir(plan.data)
     os.umask(0o077)
     _prepare_region(plan, *plan.region_directories)
-    result = run_event_loop(_run_startup_then_stop_services(plan, start))
+    result = run_event_loop(_initialize_and_shut_down(plan, start))
     os.chdir("/")  # the data directory will be removed
     return result
 
 
-async def _run_startup_then_stop_services(plan: StartupPlan, start: FirstStart[T]) -> T:
+async def _initialize_and_shut_down(plan: StartupPlan, start: FirstStart[T]) -> T:
     from keystead.transport.unix import UnixNetwork  # noqa: PLC0415  # as in _start_region
 
     randomness = SystemRandomness()
@@ -278,7 +278,7 @@ async def _start_all_services(plan: StartupPlan, supervisor: Supervisor) -> tupl
         await wait_for_tls_server(name, Path(plan.data), served.domain)
     for location in plan.region_directories:
         endpoints = endpoint.Endpoint(
-            plan.endpoint, location.region, plan.host, storage=plan.storage_endpoint, identity=plan.identity_endpoint
+            plan.endpoint, location.region, plan.host, storage=plan.storage_endpoint, identity=plan.identity_service_url
         )
         endpoint.write_endpoint(location.directory, endpoints)
     try_print_lines(*format_ready_banner(plan, endpoint.read_credentials(Path()), loop.time() - started_at).split("\n"))
@@ -339,10 +339,10 @@ def format_ready_banner(plan: StartupPlan, credentials: endpoint.RootCredentials
         else f"  access key   {credentials.access_key_id}\n  secret key   {credentials.secret_access_key}"
     )
     further = f"\n  storage      {plan.storage_endpoint}" if plan.storage_endpoint else ""
-    further += f"\n  identity     {plan.identity_endpoint}" if plan.identity_endpoint else ""
+    further += f"\n  identity     {plan.identity_service_url}" if plan.identity_service_url else ""
     for name, server in select_tls_servers(plan).items():
         further += f"\n  {name:13}{plan.known_as}, port {server.port}"
-    program = _find_program_command()
+    program = _find_keystead_executable()
     return f"""\
 keystead is ready ({seconds:.1f} s)
   endpoint     {plan.endpoint}{further}
@@ -350,7 +350,7 @@ keystead is ready ({seconds:.1f} s)
   account      {plan.account_id}
 {access_key}
   data         {plan.data}
-  isolation:   {endpoint.SINGLE_USER_ISOLATION}
+  isolation:   {endpoint.SHARED_UNIX_USER_MODE}
 
 try it in another shell:
   eval "$({program} env --data {shlex.quote(plan.data)})"
@@ -359,7 +359,7 @@ try it in another shell:
 """
 
 
-def _find_program_command() -> str:
+def _find_keystead_executable() -> str:
     """Return the command that runs this program: its name if the shell finds it, otherwise its path."""
     beside_python = Path(sys.executable).with_name("keystead")
     return "keystead" if shutil.which("keystead") == str(beside_python) else shlex.quote(str(beside_python))

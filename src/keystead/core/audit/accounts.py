@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from keystead.core.audit import blocks
 from keystead.core.audit.blocks import AccountHashChainHead, AccountRecords, AuditRecord, RecordBlock
 from keystead.core.ports import Buffer
-from keystead.core.protocols.proof import VIA_SERVICE_CONDITION_KEY, decode_shared_claims, encode_shared_claims
+from keystead.core.protocols.proof import VIA_SERVICE_CONDITION_KEY, decode_caller_claims, encode_caller_claims
 
 MIN_FORMAT_LEVEL: Final = 3
 """Lowest format level at which modules separate audit records by account."""
@@ -29,7 +29,7 @@ _CROSS_ACCOUNT_CONDITION_KEYS: Final = frozenset({"aws:sourceip", "aws:useragent
 """The caller's condition keys that other accounts may see."""
 PRINCIPAL_ID_CONDITION_KEY: Final = "aws:userid"
 """Other accounts always see this condition key."""
-_MAX_ACCOUNT_RECORDS_BYTES: Final = 1024 * 1024
+_MAX_BYTES_PER_RECORD_GROUP: Final = 1024 * 1024
 """An account's records are split above this size, so that each piece fits into a lookup response."""
 _ACCOUNT_CHAIN_END_BYTES: Final = 60
 """Approximate size of one account's entry in a CheckpointBlock."""
@@ -58,9 +58,9 @@ class AccountHashChainTracker:
 
     def get_chain_head(self, account: str) -> AccountHashChainHead:
         """Return the newest position in an account's hash chain."""
-        return self.ends.get(account, blocks.EMPTY_ACCOUNT_CHAIN_END)
+        return self.ends.get(account, blocks.HEAD_OF_EMPTY_HASH_CHAIN)
 
-    def build_block(self, frame: RecordBlock) -> RecordBlock | blocks.AccountBlock:
+    def build_block(self, frame: RecordBlock) -> RecordBlock | blocks.RecordsByAccountBlock:
         """Return the block to write for the audit records of one frame (a message with one or more requests)."""
         if self.version == 1:
             return frame
@@ -69,7 +69,7 @@ class AccountHashChainTracker:
         for account, own in _group_by_account(frame).items():
             uses = AccountRecords(frame.time, account, self.get_chain_head(account), own.standings, own.keys, own.uses)
             self._pending_ends[account] = _append_encoded_records(uses, written)
-        return blocks.AccountBlock(tuple(written))
+        return blocks.RecordsByAccountBlock(tuple(written))
 
     def commit_block(self, size: int) -> None:
         """Record that a block of ``size`` bytes was written, and advance the hash chains of its accounts."""
@@ -92,7 +92,7 @@ class AccountHashChainTracker:
         self._bytes_since_ends_block = 0
 
 
-def compute_chain_ends_after_first_file(first: Buffer) -> Mapping[str, AccountHashChainHead]:
+def compute_chain_heads_from_first_file(first: Buffer) -> Mapping[str, AccountHashChainHead]:
     """Return the newest hash of each account's hash chain, computed from the records in the first audit file.
 
     The first audit file of a new installation is in format 1, which has no per-account hash chains. A module writes
@@ -114,7 +114,7 @@ def _append_encoded_records(uses: AccountRecords, written: list[bytes]) -> Accou
     A large group of records is split into several smaller groups.
     """
     content, half = blocks.ACCOUNT_RECORDS_CODEC.encode(uses), len(uses.uses) // 2
-    if len(content) > _MAX_ACCOUNT_RECORDS_BYTES and half:
+    if len(content) > _MAX_BYTES_PER_RECORD_GROUP and half:
         end = _append_encoded_records(replace(uses, uses=uses.uses[:half]), written)
         return _append_encoded_records(replace(uses, before=end, uses=uses.uses[half:]), written)
     written.append(content)
@@ -128,17 +128,17 @@ def _get_owner_account(arn: str) -> str:
 
 @lru_cache(1024)
 def _get_caller_account(standing: bytes) -> str:
-    return decode_shared_claims(standing).account
+    return decode_caller_claims(standing).account
 
 
 @lru_cache(1024)
 def _anonymize_claims(standing: bytes) -> bytes:
     """Reduce a caller's claims to those that other accounts may see: account, principal ID and request origin."""
-    claims = decode_shared_claims(standing)
+    claims = decode_caller_claims(standing)
     own_id = claims.account if claims.attached is None else claims.attached.unique_id
     visible = {name: value for name, value in claims.context.items() if name in _CROSS_ACCOUNT_CONDITION_KEYS}
     context = {**visible, PRINCIPAL_ID_CONDITION_KEY: claims.context.get(PRINCIPAL_ID_CONDITION_KEY, own_id)}
-    return encode_shared_claims(replace(claims, principal="", context=context, attached=None))
+    return encode_caller_claims(replace(claims, principal="", context=context, attached=None))
 
 
 def _group_by_account(frame: RecordBlock) -> dict[str, RecordBlock]:

@@ -186,7 +186,7 @@ def is_disk_space_low(free: int, disk: int) -> bool:
     return free < _MIN_FREE_DISK_FRACTION * disk
 
 
-def continues_archived_file(part: Buffer, archived: TrailReader) -> bool:
+def is_last_or_next_file_in_archive(part: Buffer, archived: TrailReader) -> bool:
     """Return whether an audit file follows or equals the last archived one; raises FormatError."""
     header = read_header(part)
     if header.part == archived.part + 1:

@@ -17,11 +17,11 @@ from msgspec import Meta
 
 from keystead.core.encoding import Bytes16, Bytes32, StrictCodec
 from keystead.core.protocols.proof import (
-    SESSION_ORIGIN_CONTEXT_KEY,
+    ORIGINAL_CALLER_CONTEXT_KEY,
     VIA_SERVICE_CONDITION_KEY,
+    CallerClaims,
     IdentityPolicyClaims,
-    SharedClaims,
-    encode_shared_claims,
+    encode_caller_claims,
 )
 from keystead.primitives.digest import Mac, sha256
 from keystead.primitives.openssh import OperatorPublicKey
@@ -41,7 +41,7 @@ _RECORDED_CONDITION_KEYS: Final = (
     "aws:tokenissuetime",
     "aws:multifactorauthpresent",
     "aws:sourceidentity",
-    SESSION_ORIGIN_CONTEXT_KEY,
+    ORIGINAL_CALLER_CONTEXT_KEY,
     VIA_SERVICE_CONDITION_KEY,
 )
 
@@ -141,7 +141,7 @@ class AccountHashChainHead(msgspec.Struct, frozen=True, array_like=True, gc=Fals
     """Digest of the AccountRecords that contain this record; INITIAL_CHAIN_DIGEST if there is none."""
 
 
-EMPTY_ACCOUNT_CHAIN_END: Final = AccountHashChainHead(0, INITIAL_CHAIN_DIGEST)
+HEAD_OF_EMPTY_HASH_CHAIN: Final = AccountHashChainHead(0, INITIAL_CHAIN_DIGEST)
 
 
 class AccountHashChainHeadsBlock(msgspec.Struct, frozen=True, array_like=True, tag=5):
@@ -174,29 +174,29 @@ class AccountRecords(msgspec.Struct, frozen=True, array_like=True, gc=False):
         return self.before.uses + len(self.uses)
 
 
-class AccountBlock(msgspec.Struct, frozen=True, array_like=True, tag=6, gc=False):
+class RecordsByAccountBlock(msgspec.Struct, frozen=True, array_like=True, tag=6, gc=False):
     """The audit records of one frame, grouped by account."""
 
     accounts: tuple[bytes, ...]
     """Encoded AccountRecords."""
 
 
-Block = Header | RecordBlock | SignatureBlock | AccountHashChainHeadsBlock | AccountBlock
+Block = Header | RecordBlock | SignatureBlock | AccountHashChainHeadsBlock | RecordsByAccountBlock
 _codec: Final[StrictCodec[Block]] = StrictCodec(Block, "a block of an audit trail")
 CHAIN_ENDS_BLOCK_PREFIX: Final = _codec.encode(AccountHashChainHeadsBlock(0, {}))[:-2]
 """The first bytes of every encoded CheckpointBlock."""
 ACCOUNT_RECORDS_CODEC: Final[StrictCodec[AccountRecords]] = StrictCodec(AccountRecords, "an account's uses")
 
 
-def encode_audited_claims(claims: SharedClaims) -> bytes:
+def encode_audited_claims(claims: CallerClaims) -> bytes:
     """Encode the facts (claims) about an authenticated caller, keeping only those that audit trails record.
 
     Omits the caller's policies and tags, and the information about which other principals exist. These are long, and
     say nothing about the use of keys.
     """
     attached = claims.attached
-    return encode_shared_claims(
-        SharedClaims(
+    return encode_caller_claims(
+        CallerClaims(
             claims.principal,
             claims.account,
             claims.region,

@@ -9,11 +9,11 @@ import msgspec
 
 from keystead.core.audit.accounts import list_visible_keys
 from keystead.core.audit.blocks import AccountRecords
-from keystead.core.audit.event_pages import MAX_SIGNED_CHAIN_HEAD_AGE_MS, verify_signed_chain_head
+from keystead.core.audit.event_pages import MAX_MODULE_SIGNATURE_AGE_MS, verify_signed_chain_head
 from keystead.core.audit.lookup import parse_user_name
 from keystead.core.operations.table import OPERATIONS
 from keystead.core.protocols.event_counts import TIME_SLOT_DURATION_MS, AuditTrailCounts, CountQuery
-from keystead.core.protocols.proof import decode_shared_claims
+from keystead.core.protocols.proof import decode_caller_claims
 from keystead.errors import FormatError
 from keystead.identifiers import ModuleId
 
@@ -36,7 +36,7 @@ def iter_counters(records: AccountRecords) -> Iterator[CounterKey]:
     """Yield the counters to increment for these audit records: one per record, and one per KMS key in a record."""
     slot = records.time // TIME_SLOT_DURATION_MS
     for use in records.uses:
-        account, caller, session, operation = _parse_claims(records.standings[use.claims_index])
+        account, caller, session, operation = _parse_caller_and_operation(records.standings[use.claims_index])
         # Counts must not reveal a key that the event itself hides.
         keys = list_visible_keys(use, [records.keys[index] for index in use.keys], account)
         for arn in {"", *keys}:
@@ -44,9 +44,9 @@ def iter_counters(records: AccountRecords) -> Iterator[CounterKey]:
 
 
 @lru_cache(1024)
-def _parse_claims(encoded: bytes) -> tuple[str, str, str, str]:
+def _parse_caller_and_operation(encoded: bytes) -> tuple[str, str, str, str]:
     """Return the account, caller name, session name and operation from an audit record's encoded request details."""
-    claims = decode_shared_claims(encoded)
+    claims = decode_caller_claims(encoded)
     name = parse_user_name(claims.principal)
     if claims.attached is not None and claims.attached.role:
         return claims.account, parse_user_name(claims.attached.role), name, claims.action
@@ -86,7 +86,7 @@ def validate_event_counts(
         counts=counts,
         since=since if since > query.first_slot * TIME_SLOT_DURATION_MS else 0,
         until=counts.until if statement is None else statement.time,
-        is_current=statement is not None and statement.time > now - MAX_SIGNED_CHAIN_HEAD_AGE_MS,
+        is_current=statement is not None and statement.time > now - MAX_MODULE_SIGNATURE_AGE_MS,
     )
 
 

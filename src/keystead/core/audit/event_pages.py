@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from keystead.core.audit.blocks import (
     ACCOUNT_RECORDS_CODEC,
-    EMPTY_ACCOUNT_CHAIN_END,
+    HEAD_OF_EMPTY_HASH_CHAIN,
     AccountHashChainHead,
     AccountRecords,
     compute_account_digest,
@@ -30,11 +30,11 @@ from keystead.core.protocols.event_lookup import (
 from keystead.errors import FormatError, TrailBroken
 from keystead.identifiers import ModuleId
 
-MAX_SIGNED_CHAIN_HEAD_AGE_MS: Final = 60_000
+MAX_MODULE_SIGNATURE_AGE_MS: Final = 60_000
 """How long a module's signature on the end of an account's hash chain counts as current."""
 
 
-class ModuleAuditQueryResult(Protocol):
+class QueryResultForModule(Protocol):
     """The events or counts of one module. The properties are described in VerifiedEvents."""
 
     @property
@@ -54,7 +54,7 @@ class ModuleAuditQueryResult(Protocol):
         """Whether a recent signed statement of the module confirms that all events up to ``until`` are included."""
 
 
-R = TypeVar("R", bound=ModuleAuditQueryResult)
+R = TypeVar("R", bound=QueryResultForModule)
 
 
 class VerifiedEvents(msgspec.Struct, gc=False):
@@ -83,7 +83,7 @@ class VerifiedEvents(msgspec.Struct, gc=False):
         if self.entries:
             entry, digest = self.entries[-1]
             return AuditTrailCursor(self.module, AccountHashChainHead(entry.account_number, digest))
-        return AuditTrailCursor(self.module, self.older_end if self.has_more else EMPTY_ACCOUNT_CHAIN_END)
+        return AuditTrailCursor(self.module, self.older_end if self.has_more else HEAD_OF_EMPTY_HASH_CHAIN)
 
 
 def verify_events(
@@ -121,10 +121,10 @@ def verify_events(
     return VerifiedEvents(
         module=response.module,
         entries=entries[::-1],
-        older_end=uses[-1].before if uses else end or EMPTY_ACCOUNT_CHAIN_END,
+        older_end=uses[-1].before if uses else end or HEAD_OF_EMPTY_HASH_CHAIN,
         has_more=response.has_more,
         until=response.until if statement is None else statement.time,
-        is_current=statement is not None and statement.time > now - MAX_SIGNED_CHAIN_HEAD_AGE_MS,
+        is_current=statement is not None and statement.time > now - MAX_MODULE_SIGNATURE_AGE_MS,
         since=since if since > query.start else 0,
     )
 
@@ -227,7 +227,7 @@ def pop_newest_entries(trails: Iterable[VerifiedEvents], limit: int) -> list[Aud
 
 
 def find_modules_with_unconfirmed_events(
-    trails: Iterable[ModuleAuditQueryResult], members: Mapping[ModuleId, bytes]
+    trails: Iterable[QueryResultForModule], members: Mapping[ModuleId, bytes]
 ) -> dict[ModuleId, int]:
     """Return the modules whose newest audit events may be missing from the query results.
 

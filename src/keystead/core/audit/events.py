@@ -9,12 +9,12 @@ from msgspec import UNSET, UnsetType, field
 from msgspec.structs import replace
 
 from keystead.core.audit.accounts import PRINCIPAL_ID_CONDITION_KEY
-from keystead.core.audit.identity_events import HOST_ACTION_PREFIX, HOST_USER_PREFIX, IDENTITY_STORE_RESOURCE
+from keystead.core.audit.identity_events import CLI_ACTION_PREFIX, HOST_USER_PREFIX, IDENTITY_STORE_RESOURCE
 from keystead.core.audit.reading import AuditEntry
 from keystead.core.operations.table import OPERATIONS
 from keystead.core.printable import escape_unprintable
 from keystead.core.protocols.aws_json.extension import BATCH_OPERATIONS
-from keystead.core.protocols.proof import SESSION_ORIGIN_CONTEXT_KEY, VIA_SERVICE_CONDITION_KEY, SharedClaims
+from keystead.core.protocols.proof import ORIGINAL_CALLER_CONTEXT_KEY, VIA_SERVICE_CONDITION_KEY, CallerClaims
 from keystead.core.request_ids import derive_event_id, format_request_id
 
 _EVENT_VERSION: Final = "1.11"
@@ -32,7 +32,7 @@ _EVENT_SOURCES: Final = {
     "": KMS_EVENT_SOURCE,
     "iam": "iam.amazonaws.com",
     "sts": "sts.amazonaws.com",
-    HOST_ACTION_PREFIX: HOST_ACTION_PREFIX,
+    CLI_ACTION_PREFIX: CLI_ACTION_PREFIX,
 }
 """Event sources by the prefix of the operation."""
 _REENCRYPT_CONTEXT_NAMES: Final = ("sourceEncryptionContext", "destinationEncryptionContext")
@@ -160,13 +160,13 @@ def build_cloudtrail_event(entry: AuditEntry) -> AuditEvent:
             entry.number or UNSET,
             entry.account_number or UNSET,
             identities,
-            claims.context.get(SESSION_ORIGIN_CONTEXT_KEY, UNSET),
+            claims.context.get(ORIGINAL_CALLER_CONTEXT_KEY, UNSET),
         ),
         request_id=format_request_id(use.id).decode(),
         event_id=derive_event_id(use.id),
         read_only=UNSET if operation is None else not operation.mutates,
         resources=resources or UNSET,
-        event_type="AwsServiceEvent" if service == HOST_ACTION_PREFIX else "AwsApiCall",
+        event_type="AwsServiceEvent" if service == CLI_ACTION_PREFIX else "AwsApiCall",
         recipient_account_id=resources[0].account_id if resources else claims.account,
     )
 
@@ -191,7 +191,7 @@ def _build_request_parameters(
     return {name: context for name, context in zip(names, contexts, strict=False) if context}
 
 
-def _build_user_identity(claims: SharedClaims) -> UserIdentity:
+def _build_user_identity(claims: CallerClaims) -> UserIdentity:
     arn, account, attached = claims.principal, claims.account, claims.attached
     if not arn:
         return UserIdentity("AWSAccount", claims.context.get(PRINCIPAL_ID_CONDITION_KEY, ""), account_id=account)
@@ -213,14 +213,14 @@ def _build_user_identity(claims: SharedClaims) -> UserIdentity:
 
 
 def _build_session_context(
-    claims: SharedClaims, issuer: SessionIssuer | UnsetType = UNSET
+    claims: CallerClaims, issuer: SessionIssuer | UnsetType = UNSET
 ) -> SessionContext | UnsetType:
     """Return the session context; UNSET if a long-term access key was used."""
     issued = claims.context.get("aws:tokenissuetime")
     if issued is None:
         return UNSET
     mfa_authenticated = claims.context.get("aws:multifactorauthpresent", "false")
-    provider, _, subject = claims.context.get(SESSION_ORIGIN_CONTEXT_KEY, "").partition("|")
+    provider, _, subject = claims.context.get(ORIGINAL_CALLER_CONTEXT_KEY, "").partition("|")
     federation = WebIdFederationData(provider, {f"{provider}:sub": subject}) if subject else UNSET
     source_identity = claims.context.get("aws:sourceidentity", UNSET)
     return SessionContext(SessionAttributes(issued, mfa_authenticated), issuer, federation, source_identity)

@@ -9,12 +9,12 @@ from typing import Final, TypeAlias
 import msgspec
 
 from keystead.core.audit.blocks import AuditRecord, RecordBlock, encode_audited_claims
-from keystead.core.protocols.proof import SharedClaims
+from keystead.core.protocols.proof import CallerClaims
 from keystead.identifiers import OperatorId
 
 IDENTITY_STORE_RESOURCE: Final = "register"
 """Used in place of an ARN for the identity store as a whole."""
-HOST_ACTION_PREFIX: Final = "keystead"
+CLI_ACTION_PREFIX: Final = "keystead"
 """Prefix of actions performed on the host itself, like ``iam`` for AWS IAM requests."""
 HOST_USER_PREFIX: Final = "host:"
 """Prefix of the name of an operating system user, who has no ARN."""
@@ -27,7 +27,7 @@ class IdentityAuditEvent(msgspec.Struct, frozen=True):
 
     id: bytes
     """The request ID; a random ID for a CLI command."""
-    standing: SharedClaims
+    standing: CallerClaims
     """The caller, origin and action. Unlike KMS actions, the action has a prefix, as in ``iam:CreateUser``."""
     concerned: AffectedResources = {}
     code: str = ""
@@ -40,11 +40,11 @@ def build_host_event(request_id: bytes, user: str, name: str, service: OperatorI
     ``service`` identifies the authentication service whose audit trail records the event.
     """
     return IdentityAuditEvent(
-        request_id, SharedClaims(f"{HOST_USER_PREFIX}{user}", "", "", f"{HOST_ACTION_PREFIX}:{name}", service, {})
+        request_id, CallerClaims(f"{HOST_USER_PREFIX}{user}", "", "", f"{CLI_ACTION_PREFIX}:{name}", service, {})
     )
 
 
-def is_identity_event(claims: SharedClaims) -> bool:
+def is_identity_event(claims: CallerClaims) -> bool:
     """Return whether an entry of an audit trail is about identities, and not about keys."""
     return ":" in claims.action
 

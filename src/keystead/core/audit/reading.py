@@ -9,11 +9,11 @@ from msgspec.structs import replace
 from keystead.core.audit import blocks
 from keystead.core.domain.state import derive_module_id, derive_operator_id
 from keystead.core.ports import Buffer
-from keystead.core.protocols.proof import SESSION_ORIGIN_CONTEXT_KEY, SharedClaims, decode_shared_claims
+from keystead.core.protocols.proof import ORIGINAL_CALLER_CONTEXT_KEY, CallerClaims, decode_caller_claims
 from keystead.errors import FormatError, TrailBroken
 from keystead.identifiers import ModuleId, OperatorId
 from keystead.primitives.digest import Mac
-from keystead.primitives.labels import Label
+from keystead.primitives.labels import DomainSeparationLabel
 from keystead.primitives.openssh import ED25519_KEY_TYPE, OperatorPublicKey
 from keystead.primitives.signatures import verify, verify_ed25519
 
@@ -33,7 +33,7 @@ class AuditEntry(msgspec.Struct, frozen=True, gc=False):
     time: int
     """When the record was written, before the response, in milliseconds since the Unix epoch."""
     module: Author
-    standing: SharedClaims
+    standing: CallerClaims
     keys: tuple[str, ...]
     """ARNs of the requested or created keys."""
     use: blocks.AuditRecord
@@ -48,7 +48,7 @@ def iter_entries(author: Author, block: blocks.RecordBlock | blocks.AccountRecor
     """
     if not 0 <= block.time < _MAX_TIMESTAMP_MS:
         raise FormatError("a block of an audit trail was written at no time")
-    standings = [decode_shared_claims(standing) for standing in block.standings]
+    standings = [decode_caller_claims(standing) for standing in block.standings]
     before = block.before.uses if isinstance(block, blocks.AccountRecords) else None
     try:
         for position, use in enumerate(block.uses, 1):
@@ -138,9 +138,9 @@ class TrailReader:
     def _advance(self, digest: bytes, end: int) -> None:
         """Move the read position past a block, and store the block's digest."""
         self.digest, self.end = digest, end
-        self._record_digest_if_expected(digest)
+        self._mark_wanted_digest_as_found(digest)
 
-    def _record_digest_if_expected(self, digest: bytes) -> None:
+    def _mark_wanted_digest_as_found(self, digest: bytes) -> None:
         if digest in self._sought:
             self.found.add(digest)
 
@@ -161,7 +161,7 @@ class TrailReader:
             raise TrailBroken(f"part {self.part} ends with more than an unfinished block: something was changed")
         self.module, self.version, self.part, self.uses = module, header.version, header.part, header.uses
         if header.uses:
-            self._record_digest_if_expected(header.previous)
+            self._mark_wanted_digest_as_found(header.previous)
 
     def _read_block_entries(self, block: blocks.Block, header: blocks.Header, author: Author) -> Iterator[AuditEntry]:
         """Yield the entries of a block, if any; raises FormatError if the block is not valid at this position."""
@@ -174,10 +174,10 @@ class TrailReader:
                 _verify_signature(header, self.digest, block.signature)
                 self.signed = self.uses
             case blocks.RecordBlock() if not is_by_account:
-                yield from self._number_entries(iter_entries(author, block))
+                yield from self._assign_sequence_numbers(iter_entries(author, block))
             case blocks.AccountHashChainHeadsBlock() if is_by_account:
                 self._apply_account_chain_ends(block)
-            case blocks.AccountBlock() if is_by_account:
+            case blocks.RecordsByAccountBlock() if is_by_account:
                 for encoded in block.accounts:
                     yield from self._read_account_records(author, encoded)
             case _:
@@ -191,19 +191,19 @@ class TrailReader:
         """
         records = blocks.ACCOUNT_RECORDS_CODEC.decode(encoded)
         before = self.accounts.get(
-            records.account, blocks.EMPTY_ACCOUNT_CHAIN_END if self.has_all_accounts else records.before
+            records.account, blocks.HEAD_OF_EMPTY_HASH_CHAIN if self.has_all_accounts else records.before
         )
         # A gap in an account's chain would hide events from that account's lookups.
         if records.before != before:
             raise FormatError("an audit trail does not continue the uses of an account")
-        yield from self._number_entries(
+        yield from self._assign_sequence_numbers(
             entry for entry in iter_entries(author, records) if entry.standing.account == records.account
         )
         self.accounts[records.account] = blocks.AccountHashChainHead(
             records.last_sequence_number, blocks.compute_account_digest(encoded)
         )
 
-    def _number_entries(self, entries: Iterable[AuditEntry]) -> Iterator[AuditEntry]:
+    def _assign_sequence_numbers(self, entries: Iterable[AuditEntry]) -> Iterator[AuditEntry]:
         for entry in entries:
             self.uses += 1
             self.time = entry.time
@@ -221,7 +221,7 @@ def read_header(part: Buffer) -> blocks.Header:
     return _read_first_block(part)[0]
 
 
-def is_self_contained(beginning: Buffer) -> bool:
+def can_verify_file_on_its_own(beginning: Buffer) -> bool:
     """Return whether an audit file can be verified without reading earlier files for the per-account hash chains.
 
     Needs only the first 4 KiB of the file. Raises FormatError.
@@ -242,9 +242,9 @@ def derive_writer_id(header: blocks.Header) -> Author:
 def _verify_signature(header: blocks.Header, digest: bytes, signature: bytes) -> None:
     """Raise SignatureError unless the writer of an audit file has signed this digest."""
     if isinstance(header, blocks.ServiceAuditFileHeader):
-        verify_ed25519(header.ed25519, Label.AUDIT_TRAIL, digest, signature)
+        verify_ed25519(header.ed25519, DomainSeparationLabel.AUDIT_TRAIL, digest, signature)
     else:
-        verify(header.identity, Label.AUDIT_TRAIL, digest, signature)
+        verify(header.identity, DomainSeparationLabel.AUDIT_TRAIL, digest, signature)
 
 
 def _read_first_block(part: Buffer, own: Mac | None = None) -> tuple[blocks.Header, bytes, int]:
@@ -283,8 +283,8 @@ class AuditFilter(msgspec.Struct, frozen=True, kw_only=True):
             and (not self.principal or self._matches_principal(entry.standing))
         )
 
-    def _matches_principal(self, standing: SharedClaims) -> bool:
+    def _matches_principal(self, standing: CallerClaims) -> bool:
         role = "" if standing.attached is None else standing.attached.role
-        if self.principal == standing.context.get(SESSION_ORIGIN_CONTEXT_KEY):
+        if self.principal == standing.context.get(ORIGINAL_CALLER_CONTEXT_KEY):
             return True
         return any(self.principal in (arn, arn.split(":", 5)[-1]) for arn in (standing.principal, role))

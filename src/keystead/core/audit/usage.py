@@ -12,11 +12,11 @@ from keystead.core.protocols.aws_json.extension import BATCH_OPERATIONS
 from keystead.core.protocols.proof import VIA_SERVICE_CONDITION_KEY
 
 HOUR_MS: Final = 3_600_000
-_FAILED_ITEM_PATTERN: Final = re.compile(r"\b\d+\b")
+_BATCH_ITEM_NUMBER_PATTERN: Final = re.compile(r"\b\d+\b")
 """Matches the number of a failed item in the error code of a batch."""
 
 
-class UsageGroup(msgspec.Struct, frozen=True, order=True, gc=False):
+class KeyUsageDimensions(msgspec.Struct, frozen=True, order=True, gc=False):
     """The dimensions by which key usage is grouped."""
 
     hour: int
@@ -39,14 +39,14 @@ class UsageCounts(msgspec.Struct, gc=False):
     """How many of them failed."""
 
 
-def count_usage(entries: Iterable[AuditEntry]) -> dict[UsageGroup, UsageCounts]:
+def count_usage(entries: Iterable[AuditEntry]) -> dict[KeyUsageDimensions, UsageCounts]:
     """Count the key operations among these audit entries.
 
     Each request is recorded exactly once, by one module, and the record is on disk before the caller gets a response. A
     crash therefore cannot lose the record of an answered request, and the counts do not depend on when they are
     computed.
     """
-    usage: dict[UsageGroup, UsageCounts] = {}
+    usage: dict[KeyUsageDimensions, UsageCounts] = {}
     for entry in entries:
         claims, use = entry.standing, entry.use
         if is_identity_event(claims):
@@ -54,10 +54,14 @@ def count_usage(entries: Iterable[AuditEntry]) -> dict[UsageGroup, UsageCounts]:
         hour, service = entry.time // HOUR_MS * HOUR_MS, claims.context.get(VIA_SERVICE_CONDITION_KEY, "")
         is_batch = claims.action in BATCH_OPERATIONS and bool(use.contexts)
         uses, failed = (
-            (len(use.contexts), len(_FAILED_ITEM_PATTERN.findall(use.code))) if is_batch else (1, int(bool(use.code)))
+            (len(use.contexts), len(_BATCH_ITEM_NUMBER_PATTERN.findall(use.code)))
+            if is_batch
+            else (1, int(bool(use.code)))
         )
         for key in entry.keys or ("",):
-            counts = usage.setdefault(UsageGroup(hour, claims.account, key, service, claims.action), UsageCounts())
+            counts = usage.setdefault(
+                KeyUsageDimensions(hour, claims.account, key, service, claims.action), UsageCounts()
+            )
             counts.uses += uses
             counts.failed += failed
     return usage

@@ -8,12 +8,12 @@ from typing import Final, Protocol
 
 from keystead import errors
 from keystead.core.audit import accounts, blocks
-from keystead.core.audit.reading import Author, TrailReader, derive_writer_id, is_self_contained, read_header
-from keystead.core.failpoints import DurableStep, durable
+from keystead.core.audit.reading import Author, TrailReader, can_verify_file_on_its_own, derive_writer_id, read_header
+from keystead.core.failpoints import DurableWriteKind, mark_durable_write
 from keystead.core.format_level import PermittedFormatLevel
 from keystead.core.ports import AppendOnlyLog, LogDiskUsage
 from keystead.primitives.digest import Mac
-from keystead.primitives.labels import Label
+from keystead.primitives.labels import DomainSeparationLabel
 from keystead.primitives.openssh import OperatorKey, OperatorPublicKey
 from keystead.primitives.signatures import IdentityPublicKey
 
@@ -31,17 +31,17 @@ class TrailSigner(Protocol):
     """The keys of the process that writes a trail."""
 
     @property
-    def public(self) -> IdentityPublicKey | OperatorPublicKey:
+    def public_key(self) -> IdentityPublicKey | OperatorPublicKey:
         """The public keys that verify the audit trail's signatures."""
 
-    def derive_mac(self, label: Label) -> Mac:
+    def derive_mac(self, label: DomainSeparationLabel) -> Mac:
         """Return an HMAC object whose key is derived from the signer's private key and ``label``."""
 
-    def sign(self, label: Label, message: bytes) -> bytes:
+    def sign(self, label: DomainSeparationLabel, message: bytes) -> bytes:
         """Sign a message, with ``label`` for domain separation."""
 
 
-class ServiceSigner(TrailSigner):
+class OperatorKeySigner(TrailSigner):
     """Signs the audit trail of an authentication service with the service's operator key."""
 
     def __init__(self, key: OperatorKey) -> None:
@@ -49,15 +49,15 @@ class ServiceSigner(TrailSigner):
         self._key = key
 
     @property
-    def public(self) -> OperatorPublicKey:
+    def public_key(self) -> OperatorPublicKey:
         """The public key that verifies the service's audit trail."""
-        return self._key.public
+        return self._key.public_key
 
-    def derive_mac(self, label: Label) -> Mac:
+    def derive_mac(self, label: DomainSeparationLabel) -> Mac:
         """Return a MAC that only the holders of this key can verify."""
         return self._key.derive_mac(label)
 
-    def sign(self, label: Label, message: bytes) -> bytes:
+    def sign(self, label: DomainSeparationLabel, message: bytes) -> bytes:
         """Return the Ed25519 signature."""
         return self._key.sign_ed25519(label, message)
 
@@ -77,8 +77,8 @@ class AuditTrail:
         self._accounts = accounts.AccountHashChainTracker(1, {})
         self._first_needed_part = 0
         """Number of the first audit file that is read at the next startup."""
-        self._mac = signer.derive_mac(Label.AUDIT_TRAIL_TAG)
-        self.author: Final = derive_writer_id(blocks.build_header(signer.public, 1, 0, blocks.INITIAL_CHAIN_DIGEST))
+        self._mac = signer.derive_mac(DomainSeparationLabel.AUDIT_TRAIL_TAG)
+        self.author: Final = derive_writer_id(blocks.build_header(signer.public_key, 1, 0, blocks.INITIAL_CHAIN_DIGEST))
         self._size = 0
         """Size of the current audit file in bytes; 0 if the next block starts a new file."""
         self._finished_size = 0
@@ -100,7 +100,7 @@ class AuditTrail:
         self._size = 0
 
     @property
-    def end(self) -> tuple[int, bytes]:
+    def record_count_and_last_digest(self) -> tuple[int, bytes]:
         """The total number of records so far, and the digest of the last block."""
         return self._uses, self._digest
 
@@ -113,7 +113,7 @@ class AuditTrail:
         if self._size >= MAX_AUDIT_FILE_BYTES:
             self._finish_audit_file()
         self._ensure_open_audit_file()
-        with durable(DurableStep.AUDIT):
+        with mark_durable_write(DurableWriteKind.AUDIT):
             self._append(self._accounts.build_block(block))
         self._first_record_time, self._last_record_time = self._first_record_time or block.time, block.time
         self._uses += len(block.uses)
@@ -128,7 +128,7 @@ class AuditTrail:
             self._finish_audit_file()
             if self._part == 1:
                 self._accounts = accounts.AccountHashChainTracker(
-                    2, accounts.compute_chain_ends_after_first_file(self._log.read(1))
+                    2, accounts.compute_chain_heads_from_first_file(self._log.read(1))
                 )
             else:
                 self._accounts = accounts.AccountHashChainTracker(
@@ -143,11 +143,11 @@ class AuditTrail:
         """
         self._enable_per_account_hash_chains()
         if self._accounts.version == 1:
-            self._permitted.require(accounts.MIN_FORMAT_LEVEL)
+            self._permitted.require_at_least(accounts.MIN_FORMAT_LEVEL)
         return self._accounts.get_chain_head(account)
 
     @property
-    def per_account_chains_start_time(self) -> int:
+    def separated_by_account_since(self) -> int:
         """Time since which records are separated by account; 0 if they always were."""
         return self._accounts.since
 
@@ -159,7 +159,7 @@ class AuditTrail:
         if self._is_signed:
             return
         self._ensure_open_audit_file()
-        self._append(blocks.SignatureBlock(self._signer.sign(Label.AUDIT_TRAIL, self._digest)))
+        self._append(blocks.SignatureBlock(self._signer.sign(DomainSeparationLabel.AUDIT_TRAIL, self._digest)))
         self._is_signed = True
 
     def require_writable_disk(self) -> None:
@@ -170,7 +170,7 @@ class AuditTrail:
         if self._has_failed:
             self._start_audit_file()
 
-    def rotate_file_if_older(self, moment: int) -> None:
+    def rotate_file_if_started_before(self, moment: int) -> None:
         """Finish the current audit file if its first record was written before the time ``moment``.
 
         Raises ``NotWrittenDown`` if the disk write fails.
@@ -210,7 +210,7 @@ class AuditTrail:
             size = min(size, max(written - start, 0))
         return self._log.read(part, start, size)
 
-    def remove(self, part: int, digest: bytes) -> None:
+    def remove_oldest_file(self, part: int, digest: bytes) -> None:
         """Delete the oldest audit file, after checking that it matches its archived copy.
 
         ``digest`` is the digest of the last block in the archived copy. Raises NotArchived if the file must not be
@@ -224,7 +224,7 @@ class AuditTrail:
         # If the archived copy is truncated or altered, deleting the original would destroy evidence.
         if read_header(self._log.read(part + 1, 0, _HEADER_READ_BYTES)).previous != digest:
             raise errors.NotArchived(f"audit file {part} differs from its archived copy")
-        with durable(DurableStep.AUDIT_REMOVAL):
+        with mark_durable_write(DurableWriteKind.AUDIT_REMOVAL):
             self._log.remove(part)
 
     def _finish_audit_file(self) -> None:
@@ -237,7 +237,7 @@ class AuditTrail:
 
     def _start_audit_file(self) -> None:
         version, ends = self._accounts.version, self._accounts.build_chain_heads_block_if_due()
-        header = blocks.build_header(self._signer.public, self._part + 1, self._uses, self._digest, version)
+        header = blocks.build_header(self._signer.public_key, self._part + 1, self._uses, self._digest, version)
         written, digest = blocks.encode_block(header, blocks.INITIAL_CHAIN_DIGEST, self._mac)
         if ends is not None:
             ends_block, digest = blocks.encode_block(ends, digest, self._mac)
@@ -285,17 +285,17 @@ class MultiProcessAuditTrail(AuditTrail):
         """Return whether an audit file is the newest one, which a service reads when it restarts."""
         return part >= self._log.get_newest_file_number()
 
-    def rotate_file_if_older(self, moment: int) -> None:
+    def rotate_file_if_started_before(self, moment: int) -> None:
         """Start a new audit file if the current file's first record was written before the time ``moment``.
 
         Raises ``NotWrittenDown`` if the disk write fails. Errors from ``sync_with_other_processes`` propagate.
         """
-        self.catch_up()
+        self.sync_with_other_processes()
         first = next(TrailReader().read(self._log.read(self._part)), None) if self._size else None
         if first is not None and first.time < moment:
             self._start_audit_file()
 
-    def catch_up(self) -> None:
+    def sync_with_other_processes(self) -> None:
         """Read the blocks that other processes have appended, and continue in the same audit file.
 
         If the whole audit trail was moved away, a new one starts. Raises OperatorError if it was otherwise changed or
@@ -308,16 +308,16 @@ class MultiProcessAuditTrail(AuditTrail):
         if newest < self._part:
             raise errors.OperatorError(f"audit file {self._part} has disappeared", "find out what removed it")
         if newest == self._part and self._size:
-            is_torn = self._read_appended()
+            is_torn = self._read_appended_blocks()
         else:
             end, _ = _read_trail_end(self._log, self.author, self._mac)
             self._part, self._uses, self._digest, self._size = newest, end.uses, end.digest, end.end
             self._is_signed, is_torn = end.signed == end.uses, bool(end.trailing_bytes)
-        self._log.resume_at(self._part, self._size)
+        self._log.resume_at_offset(self._part, self._size)
         if is_torn or self._size >= MAX_SHARED_AUDIT_FILE_BYTES:
             self._size = 0  # the next block begins a new audit file
 
-    def _read_appended(self) -> bool:
+    def _read_appended_blocks(self) -> bool:
         """Read the blocks that other processes appended to the file; return whether an incomplete block follows."""
         if not self._log.read(self._part, self._size, blocks.LENGTH_PREFIX_BYTES).strip(b"\0"):
             return False
@@ -343,7 +343,7 @@ def _read_trail_end(log: AppendOnlyLog, author: Author, mac: Mac) -> tuple[Trail
         return reader, 0
     is_changed = False
     try:
-        while not is_self_contained(log.read(part, 0, _HEADER_READ_BYTES)):
+        while not can_verify_file_on_its_own(log.read(part, 0, _HEADER_READ_BYTES)):
             part -= 1
         first = part
         for part in range(first, log.get_newest_file_number() + 1):

@@ -6,7 +6,11 @@ from keystead.core.domain.change_preview import preview_state
 from keystead.core.domain.change_request import CHANGES_WITHOUT_NEW_DOMAIN_TOKEN, ApprovedRequest, ChangeRequest
 from keystead.core.domain.quorum import iter_operators
 from keystead.core.domain.state import DomainState
-from keystead.core.domain.succession import require_quorum_under_new_rules, verify_request, verify_signers
+from keystead.core.domain.succession import (
+    require_quorum_under_new_rules,
+    verify_change_request_signatures,
+    verify_request,
+)
 from keystead.errors import QuorumNotMet
 from keystead.identifiers import OperatorId
 
@@ -27,7 +31,7 @@ def compute_approval_progress(
     Raises the errors of ``succession.verify_request``, except QuorumNotMet, and those of
     ``change_preview.preview_state``.
     """
-    signers = verify_signers(state, approved)
+    signers = verify_change_request_signatures(state, approved)
     after = None if isinstance(request.change, CHANGES_WITHOUT_NEW_DOMAIN_TOKEN) else preview_state(state, request)
     rules = [domain.rules.get_rule(request.kind) for domain in (state, after) if domain is not None]
     remaining_signers = frozenset(OperatorId(name) for rule in rules for name in iter_operators(rule)) - signers

@@ -9,7 +9,7 @@ from typing import Any, Final
 import msgspec
 
 from keystead.core.domain import change_request
-from keystead.core.domain.changes import derive_domain_key_id, may_lose_hsm_keys
+from keystead.core.domain.changes import could_removal_lose_hsm_keys, derive_domain_key_id
 from keystead.core.domain.fingerprints import FingerprintCheck, compute_operator_fingerprint, list_fingerprint_checks
 from keystead.core.domain.hosts import EMPTY_HOST_HISTORY, HostHistory, find_services_without_host
 from keystead.core.domain.quorum import RequestKind, count_min_signers, find_indispensable_operators
@@ -50,17 +50,17 @@ _WARNING_BY_CHANGE_TYPE: Final[dict[type[change_request.DomainChange], str]] = {
         "never be added again: a host that comes back is a new one"
     ),
     change_request.RemoveOperator: "cannot be undone: a removed operator can never be added again",
-    change_request.ChangeRules: "changes who can approve future changes",
+    change_request.ReplaceQuorumRules: "changes who can approve future changes",
     change_request.DropDomainKey: "cannot be undone: data that is still encrypted under this key is lost",
-    change_request.AbandonToken: "cannot be undone: an abandoned token can never be installed",
+    change_request.AbandonPendingDomainToken: "cannot be undone: an abandoned token can never be installed",
     change_request.RecoverDomain: (
         "cannot be undone: members that are not listed are removed, and their sealing keys stay outstanding"
     ),
-    change_request.RecordSealingKeyDestruction: (
+    change_request.MarkSealingKeysDestroyed: (
         "shredding receipts will state that these sealing keys are destroyed, as the module attested"
     ),
     change_request.ChangeParameters: "a shorter retirement leaves less time to notice that a key is still needed",
-    change_request.ChangePlacement: (
+    change_request.ReplaceDomainAttributes: (
         "by signing, you confirm these attributes: customers rely on what the domain demands"
     ),
     change_request.DiscardDamagedKeys: (
@@ -163,7 +163,7 @@ def describe_state(state: DomainState) -> dict[str, tuple[str, ...]]:
             for key in state.dropped
         ),
         "removed operators": tuple(map(format_short_id, state.removed_operators)),
-        "holders of sealing keys": tuple(describe_sealing_key_record(holder, state) for holder in state.holders),
+        "holders of sealing keys": tuple(describe_sealing_key_of_module(holder, state) for holder in state.holders),
     }
 
 
@@ -190,7 +190,7 @@ def describe_domain_key(entry: DomainKeyEntry, state: DomainState) -> str:
     return f"{format_short_id(entry.id)}  since version {entry.added_version}  {entry.status.name.lower()}{newest}"
 
 
-def describe_sealing_key_record(holder: SealingKeyRecord, state: DomainState) -> str:
+def describe_sealing_key_of_module(holder: SealingKeyRecord, state: DomainState) -> str:
     """Describe in one line a public key with which a module receives or received domain keys.
 
     The line shows the module's name, the key's digest, how the module protects the key on disk, the versions of the
@@ -287,12 +287,12 @@ SUMMARY_FORMATTERS: Final[Mapping[type[change_request.DomainChange], Callable[[D
     change_request.RemoveOperator: lambda before, change: (
         f"remove the operator {format_operator_name(change.operator, before)}"
     ),
-    change_request.ChangeRules: lambda _, __: "replace the quorum rules",
+    change_request.ReplaceQuorumRules: lambda _, __: "replace the quorum rules",
     change_request.RetireDomainKey: lambda _, change: (
         f"retire the domain key {format_short_id(change.key)}: members keep it, but no longer decrypt with it"
     ),
     change_request.DropDomainKey: lambda _, change: f"drop the domain key {format_short_id(change.key)}",
-    change_request.AbandonToken: lambda _, change: (
+    change_request.AbandonPendingDomainToken: lambda _, change: (
         f"abandon the domain token {format_short_id(change.successor)}, promised but not installed"
     ),
     change_request.RecoverDomain: lambda _, change: (
@@ -302,9 +302,9 @@ SUMMARY_FORMATTERS: Final[Mapping[type[change_request.DomainChange], Callable[[D
         f"reinstate the domain key {format_short_id(change.key)}: members decrypt with it again"
     ),
     change_request.RenewSealingKey: lambda _, __: "replace the sealing key of one member",
-    change_request.RecordSealingKeyDestruction: lambda _, __: "record that a module destroyed its former sealing keys",
+    change_request.MarkSealingKeysDestroyed: lambda _, __: "record that a module destroyed its former sealing keys",
     change_request.ChangeParameters: lambda _, __: "replace the parameters",
-    change_request.ChangePlacement: lambda _, __: "change attributes, or what the domain demands",
+    change_request.ReplaceDomainAttributes: lambda _, __: "change attributes, or what the domain demands",
     change_request.DiscardDamagedKeys: lambda _, change: (
         f"discard the damaged parts of these keys: {', '.join(entry.key for entry in change.keys)}"
     ),
@@ -323,7 +323,7 @@ def _collect_warnings(before: DomainState, change: change_request.DomainChange) 
         yield fixed
     for operator in _list_added_operators(change):
         yield from _warn_of_new_permissions(before, operator)
-    found = _CONDITIONAL_WARNINGS.get(type(change))
+    found = _WARNING_FUNCTIONS_BY_CHANGE_TYPE.get(type(change))
     if found is not None:
         yield from found(before, change)
 
@@ -359,11 +359,13 @@ def _warn_of_lost_members(
 
 
 def _warn_of_lost_hsm_keys(before: DomainState, leaving: Collection[bytes]) -> Iterator[str]:
-    if may_lose_hsm_keys(before, leaving):
+    if could_removal_lose_hsm_keys(before, leaving):
         yield "lost permanently: customers' keys that no other hardware security module has, and all their data"
 
 
-def _warn_of_abandoned_token(before: DomainState, change: change_request.AbandonToken) -> Iterator[str]:
+def _warn_of_members_declared_lost(
+    before: DomainState, change: change_request.AbandonPendingDomainToken
+) -> Iterator[str]:
     if change.lost:
         names = ", ".join(format_module_name(module, before) for module in change.lost)
         yield f"you state that these members are destroyed and will never run again: {names}"
@@ -386,7 +388,7 @@ def _warn_of_dropped_key(before: DomainState, change: change_request.DropDomainK
         yield f"no shredding is complete until these recovery members renew their sealing keys: {offline}"
 
 
-def _warn_of_weaker_rules(before: DomainState, change: change_request.ChangeRules) -> Iterator[str]:
+def _warn_of_weaker_rules(before: DomainState, change: change_request.ReplaceQuorumRules) -> Iterator[str]:
     both = (before.rules, change.rules)
     listed = {rule.kind for rules in both for rule in rules.routine}
     for kind in (None, *sorted(listed)):
@@ -397,7 +399,9 @@ def _warn_of_weaker_rules(before: DomainState, change: change_request.ChangeRule
     yield from list_lockout_warnings(msgspec.structs.replace(before, rules=change.rules))
 
 
-def _warn_of_placement_change(before: DomainState, change: change_request.ChangePlacement) -> Iterator[str]:
+def _warn_of_changed_required_attributes(
+    before: DomainState, change: change_request.ReplaceDomainAttributes
+) -> Iterator[str]:
     old, new = before.placement, change.placement
     given_up = sorted(
         {*old.required_of_modules, *old.required_of_operators} - {*new.required_of_modules, *new.required_of_operators}
@@ -423,12 +427,12 @@ def _warn_of_new_permissions(before: DomainState, operator: Operator) -> Iterato
         yield "the operator can read and destroy every KMIP object, and older versions cannot read the domain"
 
 
-_CONDITIONAL_WARNINGS: Final[
+_WARNING_FUNCTIONS_BY_CHANGE_TYPE: Final[
     Mapping[type[change_request.DomainChange], Callable[[DomainState, Any], Iterator[str]]]
 ] = {
-    change_request.AbandonToken: _warn_of_abandoned_token,
-    change_request.ChangePlacement: _warn_of_placement_change,
-    change_request.ChangeRules: _warn_of_weaker_rules,
+    change_request.AbandonPendingDomainToken: _warn_of_members_declared_lost,
+    change_request.ReplaceDomainAttributes: _warn_of_changed_required_attributes,
+    change_request.ReplaceQuorumRules: _warn_of_weaker_rules,
     change_request.DiscardDamagedKeys: _warn_of_discarded_keys,
     change_request.DropDomainKey: _warn_of_dropped_key,
     change_request.RemoveHost: _warn_of_lost_members,

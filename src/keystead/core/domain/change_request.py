@@ -10,7 +10,7 @@ from typing import Annotated, Any, Final, TypeAlias
 import msgspec
 from msgspec import Meta
 
-from keystead.core.domain.placement import Placement
+from keystead.core.domain.placement import DomainAttributes
 from keystead.core.domain.quorum import QuorumRules, RequestKind
 from keystead.core.domain.state import DomainSettings, Member, Operator, Permission
 from keystead.core.encoding import Bytes16, Bytes32, DocumentCodec
@@ -18,7 +18,7 @@ from keystead.identifiers import KeyId, OperatorId, key_id_from_arn
 from keystead.primitives.openssh import OperatorKey, has_default_parameters
 
 SSHSIG_NAMESPACE: Final = "keystead.change-request.v1"
-DOCUMENT_PURPOSE_LABEL: Final = "keystead change request"
+CHANGE_REQUEST_TYPE_NAME: Final = "keystead change request"
 MAX_OPERATORS_PER_HOST: Final = 8
 """Maximum number of operators in a request that adds a host. Below format level 4, the same maximum applies to a
 request that removes hosts, however many it removes.
@@ -55,7 +55,7 @@ class RemoveOperator(msgspec.Struct, frozen=True, array_like=True, tag=int(Reque
     operator: Bytes16
 
 
-class ChangeRules(msgspec.Struct, frozen=True, array_like=True, tag=int(RequestKind.CHANGE_RULES)):
+class ReplaceQuorumRules(msgspec.Struct, frozen=True, array_like=True, tag=int(RequestKind.CHANGE_RULES)):
     """Replace all quorum rules."""
 
     rules: QuorumRules
@@ -80,7 +80,7 @@ class DropDomainKey(msgspec.Struct, frozen=True, array_like=True, tag=int(Reques
     """Members that are removed from the domain because they did not offer a new sealing key, sorted by id."""
 
 
-class AbandonToken(msgspec.Struct, frozen=True, array_like=True, tag=int(RequestKind.ABANDON)):
+class AbandonPendingDomainToken(msgspec.Struct, frozen=True, array_like=True, tag=int(RequestKind.ABANDON)):
     """Cancel a domain token that members have promised to install. This change produces no new token."""
 
     successor: Bytes32
@@ -106,9 +106,7 @@ class RenewSealingKey(msgspec.Struct, frozen=True, array_like=True, tag=int(Requ
     offer: bytes
 
 
-class RecordSealingKeyDestruction(
-    msgspec.Struct, frozen=True, array_like=True, tag=int(RequestKind.RECORD_DESTRUCTION)
-):
+class MarkSealingKeysDestroyed(msgspec.Struct, frozen=True, array_like=True, tag=int(RequestKind.RECORD_DESTRUCTION)):
     """Record a module's statement that it destroyed its previous sealing keys."""
 
     attestation: bytes
@@ -189,7 +187,7 @@ class AddHost(msgspec.Struct, frozen=True, array_like=True, tag=int(RequestKind.
         return (self.member, *self.other_members)
 
 
-def omit_empty_add_host_fields(fields: list[Any]) -> None:
+def omit_other_members_if_empty(fields: list[Any]) -> None:
     """Remove ``other_members`` from an encoded AddHost if it is empty, because Keystead 0.2 has no such field."""
     if not fields[-1]:
         fields.pop()
@@ -219,10 +217,10 @@ class RemoveHost(msgspec.Struct, frozen=True, array_like=True, tag=int(RequestKi
             raise ValueError("the ids of the modules and operators to remove must be sorted, without duplicates")
 
 
-class ChangePlacement(msgspec.Struct, frozen=True, array_like=True, tag=int(RequestKind.CHANGE_PLACEMENT)):
+class ReplaceDomainAttributes(msgspec.Struct, frozen=True, array_like=True, tag=int(RequestKind.CHANGE_PLACEMENT)):
     """Replace the attributes of modules and operators, and the attributes that the domain requires."""
 
-    placement: Placement
+    placement: DomainAttributes
 
 
 DomainChange: TypeAlias = (
@@ -231,21 +229,21 @@ DomainChange: TypeAlias = (
     | RemoveMember
     | AddOperator
     | RemoveOperator
-    | ChangeRules
+    | ReplaceQuorumRules
     | RetireDomainKey
     | DropDomainKey
-    | AbandonToken
+    | AbandonPendingDomainToken
     | RecoverDomain
     | ReinstateDomainKey
     | RenewSealingKey
-    | RecordSealingKeyDestruction
+    | MarkSealingKeysDestroyed
     | ChangeParameters
     | DiscardDamagedKeys
     | AddHost
-    | ChangePlacement
+    | ReplaceDomainAttributes
     | RemoveHost
 )
-CHANGES_WITHOUT_NEW_DOMAIN_TOKEN: Final = (AbandonToken, DiscardDamagedKeys)
+CHANGES_WITHOUT_NEW_DOMAIN_TOKEN: Final = (AbandonPendingDomainToken, DiscardDamagedKeys)
 """Changes that leave the domain's state unchanged."""
 
 
@@ -272,30 +270,30 @@ REQUEST_KINDS: Final = {
     RemoveMember: RequestKind.REMOVE_MEMBER,
     AddOperator: RequestKind.ADD_OPERATOR,
     RemoveOperator: RequestKind.REMOVE_OPERATOR,
-    ChangeRules: RequestKind.CHANGE_RULES,
+    ReplaceQuorumRules: RequestKind.CHANGE_RULES,
     RetireDomainKey: RequestKind.RETIRE_DOMAIN_KEY,
     DropDomainKey: RequestKind.DROP_DOMAIN_KEY,
-    AbandonToken: RequestKind.ABANDON,
+    AbandonPendingDomainToken: RequestKind.ABANDON,
     RecoverDomain: RequestKind.RECOVER,
     ReinstateDomainKey: RequestKind.REINSTATE_DOMAIN_KEY,
     RenewSealingKey: RequestKind.RENEW_HOLDER,
-    RecordSealingKeyDestruction: RequestKind.RECORD_DESTRUCTION,
+    MarkSealingKeysDestroyed: RequestKind.RECORD_DESTRUCTION,
     ChangeParameters: RequestKind.CHANGE_PARAMETERS,
     DiscardDamagedKeys: RequestKind.DISCARD_DAMAGED,
     AddHost: RequestKind.ADD_HOST,
-    ChangePlacement: RequestKind.CHANGE_PLACEMENT,
+    ReplaceDomainAttributes: RequestKind.CHANGE_PLACEMENT,
     RemoveHost: RequestKind.REMOVE_HOST,
 }
 
 
-def _trim_request_fields(request: list[Any]) -> None:
+def _omit_empty_optional_fields(request: list[Any]) -> None:
     change = request[ChangeRequest.__struct_fields__.index("change")]
     if change[0] == RequestKind.ADD_HOST:
-        omit_empty_add_host_fields(change)
+        omit_other_members_if_empty(change)
 
 
 CODEC: Final[DocumentCodec[ChangeRequest]] = DocumentCodec(
-    ChangeRequest, DOCUMENT_PURPOSE_LABEL, 1, _trim_request_fields
+    ChangeRequest, CHANGE_REQUEST_TYPE_NAME, 1, _omit_empty_optional_fields
 )
 
 
@@ -334,7 +332,7 @@ def get_required_format_level(approved: ApprovedRequest) -> int:
     has_several_modules = isinstance(change, AddHost) and bool(change.other_members)
     if Permission.IDENTIFY in granted or isinstance(change, RemoveHost) or has_several_modules:
         return 3
-    is_new = isinstance(change, AddHost | ChangePlacement) or Permission.LINK in granted
+    is_new = isinstance(change, AddHost | ReplaceDomainAttributes) or Permission.LINK in granted
     members = (
         change.members
         if isinstance(change, RecoverDomain)

@@ -13,12 +13,12 @@ from keystead.core.domain import change_request, quorum
 from keystead.core.domain import holders as destruction
 from keystead.core.domain.holders import (
     add_sealing_key_records,
-    get_join_version,
+    get_domain_version_when_joined,
     mark_sealing_keys_destroyed,
     record_member_departure,
     record_sealing_key_replacement,
 )
-from keystead.core.domain.offer import apply_proposed_sealing_key
+from keystead.core.domain.offer import update_member_with_proposed_key
 from keystead.core.domain.state import (
     DomainKeyEntry,
     DomainKeyStatus,
@@ -31,7 +31,7 @@ from keystead.core.domain.state import (
 from keystead.errors import StateMismatch
 from keystead.identifiers import DomainKeyId, ModuleId, OperatorId
 from keystead.primitives.digest import hash_with_label
-from keystead.primitives.labels import Label
+from keystead.primitives.labels import DomainSeparationLabel
 
 Commitments: TypeAlias = Mapping[bytes, bytes]
 """Commitments to domain keys, by key id."""
@@ -41,7 +41,7 @@ _replace = msgspec.structs.replace
 
 def derive_domain_key_id(request: change_request.ChangeRequest) -> DomainKeyId:
     """Return the id of the domain key that a request adds. It is derived from the request."""
-    digest = hash_with_label(Label.DOMAIN_KEY_ID, request.domain, request.predecessor, request.nonce)
+    digest = hash_with_label(DomainSeparationLabel.DOMAIN_KEY_ID, request.domain, request.predecessor, request.nonce)
     return DomainKeyId(digest[:_DOMAIN_KEY_ID_BYTES])
 
 
@@ -137,7 +137,7 @@ def _remove_modules(before: DomainState, modules: Collection[bytes], *, lost: bo
     after = before
     for module in modules:
         after = _remove_module(after, ModuleId(module))
-    if not lost and may_lose_hsm_keys(before, modules):
+    if not lost and could_removal_lose_hsm_keys(before, modules):
         raise StateMismatch(
             "some customer keys may exist only in the HSMs of the modules that you are removing: "
             "rotate the domain key first, so that these keys are copied to the HSMs of the modules that joined later"
@@ -157,7 +157,7 @@ def _remove_host(before: DomainState, change: change_request.RemoveHost, predece
     return _replace(after, rules=_replace(before.rules, routine=routine))
 
 
-def may_lose_hsm_keys(before: DomainState, leaving: Collection[bytes]) -> bool:
+def could_removal_lose_hsm_keys(before: DomainState, leaving: Collection[bytes]) -> bool:
     """Whether removing these members may leave some customer keys without any HSM that holds them.
 
     A customer key is copied only to the HSMs that belong to the domain when its record is encrypted. An HSM that joined
@@ -171,7 +171,7 @@ def may_lose_hsm_keys(before: DomainState, leaving: Collection[bytes]) -> bool:
     remaining = [
         member.id for member in before.members if member.role is MemberRole.ACTIVE and member.id not in leaving
     ]
-    return not any(get_join_version(before.holders, module) <= oldest for module in remaining)
+    return not any(get_domain_version_when_joined(before.holders, module) <= oldest for module in remaining)
 
 
 def _remove_module(before: DomainState, module: ModuleId) -> DomainState:
@@ -207,19 +207,19 @@ def _remove_operator(before: DomainState, change: change_request.RemoveOperator,
     )
 
 
-def _change_rules(before: DomainState, change: change_request.ChangeRules, _: bytes) -> DomainState:
+def _change_rules(before: DomainState, change: change_request.ReplaceQuorumRules, _: bytes) -> DomainState:
     if change.rules == before.rules:
         raise StateMismatch("the request would leave the quorum rules unchanged")
     return _replace(before, rules=change.rules)
 
 
-def _change_parameters(before: DomainState, change: change_request.ChangeParameters, _: bytes) -> DomainState:
+def _replace_domain_settings(before: DomainState, change: change_request.ChangeParameters, _: bytes) -> DomainState:
     if change.parameters == before.parameters:
         raise StateMismatch("the request would leave the domain's parameters unchanged")
     return _replace(before, parameters=change.parameters)
 
 
-def _change_placement(before: DomainState, change: change_request.ChangePlacement, _: bytes) -> DomainState:
+def _change_placement(before: DomainState, change: change_request.ReplaceDomainAttributes, _: bytes) -> DomainState:
     if change.placement == before.placement:
         raise StateMismatch("the request would leave the attributes of modules and operators unchanged")
     return _replace(before, placement=change.placement)
@@ -260,7 +260,7 @@ def _drop_domain_key(before: DomainState, change: change_request.DropDomainKey, 
             "a majority of the active members must stay in the domain when a domain key is dropped: "
             "first remove the lost members with a separate request"
         )
-    renewed = [apply_proposed_sealing_key(after, predecessor, change.key, offer) for offer in change.offers]
+    renewed = [update_member_with_proposed_key(after, predecessor, change.key, offer) for offer in change.offers]
     # A member that kept its old sealing key could recover the dropped key from an old token.
     _require_new_sealing_keys_from_all(after, renewed)
     for member in renewed:
@@ -284,10 +284,10 @@ def _require_new_sealing_keys_from_all(after: DomainState, renewed: list[Member]
         )
 
 
-def _renew_member_sealing_key(
+def _rotate_sealing_key_of_member(
     before: DomainState, change: change_request.RenewSealingKey, predecessor: bytes
 ) -> DomainState:
-    return _replace_sealing_key(before, apply_proposed_sealing_key(before, predecessor, b"", change.offer))
+    return _replace_sealing_key(before, update_member_with_proposed_key(before, predecessor, b"", change.offer))
 
 
 def _replace_sealing_key(before: DomainState, renewed: Member) -> DomainState:
@@ -330,7 +330,7 @@ def _is_existing_member(before: DomainState, member: Member) -> bool:
 
 
 def _record_sealing_key_destruction(
-    before: DomainState, change: change_request.RecordSealingKeyDestruction, _: bytes
+    before: DomainState, change: change_request.MarkSealingKeysDestroyed, _: bytes
 ) -> DomainState:
     module, version = destruction.verify_destruction_attestation(before.domain, change.attestation)
     # Stops a module from attesting in advance to the destruction of keys that it has yet to use.
@@ -346,16 +346,16 @@ _CHANGE_FUNCTIONS: Final[
     change_request.RemoveMember: _remove_member,
     change_request.AddOperator: _add_operator,
     change_request.RemoveOperator: _remove_operator,
-    change_request.ChangeRules: _change_rules,
+    change_request.ReplaceQuorumRules: _change_rules,
     change_request.RetireDomainKey: _retire_domain_key,
     change_request.DropDomainKey: _drop_domain_key,
     change_request.RecoverDomain: _recover_domain,
     change_request.ReinstateDomainKey: _reinstate_domain_key,
-    change_request.RenewSealingKey: _renew_member_sealing_key,
-    change_request.RecordSealingKeyDestruction: _record_sealing_key_destruction,
-    change_request.ChangeParameters: _change_parameters,
+    change_request.RenewSealingKey: _rotate_sealing_key_of_member,
+    change_request.MarkSealingKeysDestroyed: _record_sealing_key_destruction,
+    change_request.ChangeParameters: _replace_domain_settings,
     change_request.AddHost: _add_host,
-    change_request.ChangePlacement: _change_placement,
+    change_request.ReplaceDomainAttributes: _change_placement,
     change_request.RemoveHost: _remove_host,
 }
 """Each function takes the state, the change, and the hash of the current token. AddDomainKey also needs commitments."""

@@ -13,17 +13,17 @@ import msgspec
 from msgspec import Meta
 
 from keystead.core.domain.change_request import AddHost, AddMember, ApprovedRequest, DomainChange
-from keystead.core.domain.state import DomainState, Member, MemberRole, trim_state_fields
+from keystead.core.domain.state import DomainState, Member, MemberRole, omit_attributes_if_empty
 from keystead.core.encoding import Bytes16, Bytes32, DocumentCodec
 from keystead.core.tokens.envelope import join_length_prefixed
 from keystead.identifiers import DomainId, DomainKeyId, ModuleId
 from keystead.primitives.digest import sha256
-from keystead.primitives.labels import Label
+from keystead.primitives.labels import DomainSeparationLabel
 
 TOKEN_ENCRYPTION_KEY_BYTES: Final = 32
 
 
-class MemberWrappedKey(msgspec.Struct, frozen=True, array_like=True):
+class KeyWrappedForMember(msgspec.Struct, frozen=True, array_like=True):
     """The token's random key, HPKE-sealed to one member."""
 
     member: Bytes16
@@ -48,7 +48,7 @@ class TokenBody(msgspec.Struct, frozen=True, array_like=True):
     state: DomainState
     sealed_keys: tuple[SealedDomainKey, ...]
     """In the order of the state's domain keys."""
-    packages: tuple[MemberWrappedKey, ...]
+    packages: tuple[KeyWrappedForMember, ...]
     """The token's random key, encrypted once for each member that ``list_recipients`` returns, in that order."""
 
 
@@ -61,7 +61,7 @@ class DomainToken(msgspec.Struct, frozen=True, array_like=True):
 
 
 def _trim_body_fields(body: list[Any]) -> None:
-    trim_state_fields(body[TokenBody.__struct_fields__.index("state")])
+    omit_attributes_if_empty(body[TokenBody.__struct_fields__.index("state")])
 
 
 BODY_CODEC: Final[DocumentCodec[TokenBody]] = DocumentCodec(
@@ -94,7 +94,11 @@ def build_key_wrapping_hpke_info(domain: DomainId, version: int, recipient: Modu
 
     It binds the ciphertext to the domain, the version and the recipient.
     """
-    return Label.DOMAIN_TOKEN.value + b"\x00" + join_length_prefixed(domain, version.to_bytes(8, "big"), recipient)
+    return (
+        DomainSeparationLabel.DOMAIN_TOKEN.value
+        + b"\x00"
+        + join_length_prefixed(domain, version.to_bytes(8, "big"), recipient)
+    )
 
 
 def build_sealed_key_aad(domain: DomainId, version: int, key_id: DomainKeyId) -> bytes:
@@ -102,7 +106,7 @@ def build_sealed_key_aad(domain: DomainId, version: int, key_id: DomainKeyId) ->
     return join_length_prefixed(domain, version.to_bytes(8, "big"), key_id)
 
 
-def build_commitment_context(domain: DomainId, key_id: DomainKeyId) -> bytes:
+def build_kdf_context_for_key_commitment(domain: DomainId, key_id: DomainKeyId) -> bytes:
     """Return the KDF context for deriving a domain key's commitment, a public value that identifies the key."""
     return join_length_prefixed(domain, key_id)
 

@@ -15,7 +15,7 @@ from keystead.core.encoding import DocumentCodec
 from keystead.primitives.digest import format_fingerprint, sha256
 
 _HOST_CODEC: Final[DocumentCodec[change_request.AddHost]] = DocumentCodec(
-    change_request.AddHost, "keystead host", 1, change_request.omit_empty_add_host_fields
+    change_request.AddHost, "keystead host", 1, change_request.omit_other_members_if_empty
 )
 
 
@@ -52,7 +52,7 @@ def list_fingerprint_checks(
     """
     match change:
         case change_request.AddMember(member):
-            yield _build_module_check(member)
+            yield _describe_module_fingerprint(member)
         case change_request.AddHost(member):
             what = f"the host of {member.name}"
             yield FingerprintCheck(what, compute_host_fingerprint(change), "keystead join, on that host")
@@ -63,7 +63,7 @@ def list_fingerprint_checks(
             )
         case change_request.RecoverDomain(members):
             yield from (
-                _build_module_check(listed)
+                _describe_module_fingerprint(listed)
                 for listed in members
                 if before is None or before.find_member(listed.id) is None
             )
@@ -71,6 +71,6 @@ def list_fingerprint_checks(
             pass
 
 
-def _build_module_check(member: Member) -> FingerprintCheck:
+def _describe_module_fingerprint(member: Member) -> FingerprintCheck:
     shown = compute_module_fingerprint(member.identity, member.sealing, member.slot)
     return FingerprintCheck(f"the module {member.name}", shown, "its log, or the command that made it")

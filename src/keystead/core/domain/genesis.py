@@ -11,14 +11,14 @@ import msgspec
 from msgspec import Meta
 
 from keystead.core.domain.change_request import OperatorSignature
-from keystead.core.domain.holders import build_sealing_key_record
+from keystead.core.domain.holders import build_record_for_new_sealing_key
 from keystead.core.domain.quorum import QuorumRules, check_rules
 from keystead.core.domain.state import DomainSettings, DomainState, Member, MemberRole, Operator, Permission
 from keystead.core.encoding import Bytes16, Bytes32, DocumentCodec
 from keystead.errors import FormatError, SignatureError
 from keystead.identifiers import DomainId, OperatorId
 from keystead.primitives.digest import sha256
-from keystead.primitives.labels import Label
+from keystead.primitives.labels import DomainSeparationLabel
 from keystead.primitives.openssh import OperatorKey, verify_sshsig
 from keystead.primitives.signatures import IdentityKey, verify
 
@@ -26,7 +26,7 @@ SSHSIG_NAMESPACE: Final = "keystead.genesis.v1"
 DEFAULT_PARAMETERS: Final = DomainSettings()
 
 
-class GenesisBody(msgspec.Struct, frozen=True, array_like=True):
+class GenesisDocumentBody(msgspec.Struct, frozen=True, array_like=True):
     """The members, operators and rules with which a domain starts."""
 
     nonce: Bytes32
@@ -45,7 +45,7 @@ class MemberSignature(msgspec.Struct, frozen=True, array_like=True):
     signature: bytes
 
 
-class Genesis(msgspec.Struct, frozen=True, array_like=True):
+class GenesisDocument(msgspec.Struct, frozen=True, array_like=True):
     """The encoded body, signed by all members and operators."""
 
     body: bytes
@@ -55,8 +55,8 @@ class Genesis(msgspec.Struct, frozen=True, array_like=True):
     """In the order of the members in the body."""
 
 
-BODY_CODEC: Final[DocumentCodec[GenesisBody]] = DocumentCodec(GenesisBody, "keystead genesis body", 1)
-CODEC: Final[DocumentCodec[Genesis]] = DocumentCodec(Genesis, "keystead genesis", 1)
+BODY_CODEC: Final[DocumentCodec[GenesisDocumentBody]] = DocumentCodec(GenesisDocumentBody, "keystead genesis body", 1)
+GENESIS_DOCUMENT_CODEC: Final[DocumentCodec[GenesisDocument]] = DocumentCodec(GenesisDocument, "keystead genesis", 1)
 
 
 def encode_body(
@@ -74,7 +74,7 @@ def encode_body(
     """
     listed = tuple(sorted(operators, key=lambda operator: operator.id))
     in_order = tuple(sorted(members, key=lambda member: member.id))
-    body = GenesisBody(nonce, created, in_order, listed, rules, parameters)
+    body = GenesisDocumentBody(nonce, created, in_order, listed, rules, parameters)
     _validate_body(body)
     return BODY_CODEC.encode(body)
 
@@ -96,7 +96,7 @@ def build_initial_state(genesis_body: bytes) -> DomainState:
         decoded.rules,
         domain_keys=(),
         parameters=decoded.parameters,
-        holders=tuple(build_sealing_key_record(member, 0) for member in decoded.members),
+        holders=tuple(build_record_for_new_sealing_key(member, 0) for member in decoded.members),
     )
 
 
@@ -107,7 +107,7 @@ def sign_as_operator(genesis_body: bytes, operator: OperatorId, key: OperatorKey
 
 def sign_as_member(genesis_body: bytes, member: bytes, identity: IdentityKey) -> MemberSignature:
     """Sign the body of a domain's founding document (genesis) with a module's identity key."""
-    return MemberSignature(member, identity.sign(Label.GENESIS, genesis_body))
+    return MemberSignature(member, identity.sign(DomainSeparationLabel.GENESIS, genesis_body))
 
 
 def verify_operator_signatures(genesis_body: bytes, signatures: tuple[OperatorSignature, ...]) -> DomainState:
@@ -118,7 +118,7 @@ def verify_operator_signatures(genesis_body: bytes, signatures: tuple[OperatorSi
     if [signature.operator for signature in signatures] != [operator.id for operator in state.operators]:
         raise SignatureError("the document that creates the domain is not signed by all of the domain's operators")
     for operator, signature in zip(state.operators, signatures, strict=True):
-        verify_sshsig(operator.public, SSHSIG_NAMESPACE, genesis_body, signature.signature)
+        verify_sshsig(operator.public_key, SSHSIG_NAMESPACE, genesis_body, signature.signature)
     return state
 
 
@@ -128,16 +128,16 @@ def verify_genesis(encoded: bytes) -> DomainState:
     Every module and operator that the document lists must have signed it. Raises FormatError, SignatureError,
     UnsatisfiableRule.
     """
-    genesis = CODEC.decode(encoded)
+    genesis = GENESIS_DOCUMENT_CODEC.decode(encoded)
     state = verify_operator_signatures(genesis.body, genesis.operators)
     if [signature.member for signature in genesis.members] != [member.id for member in state.members]:
         raise SignatureError("the document that creates the domain is not signed by all of the domain's modules")
     for member, signature in zip(state.members, genesis.members, strict=True):
-        verify(member.identity, Label.GENESIS, genesis.body, signature.signature)
+        verify(member.identity, DomainSeparationLabel.GENESIS, genesis.body, signature.signature)
     return state
 
 
-def _validate_body(body: GenesisBody) -> None:
+def _validate_body(body: GenesisDocumentBody) -> None:
     member_ids = [member.id for member in body.members]
     operator_ids = [operator.id for operator in body.operators]
     if member_ids != sorted(set(member_ids)) or operator_ids != sorted(set(operator_ids)):

@@ -18,11 +18,11 @@ from keystead.core.tokens.envelope import join_length_prefixed
 from keystead.errors import StateMismatch
 from keystead.identifiers import ModuleId
 from keystead.primitives.digest import sha256
-from keystead.primitives.labels import Label
+from keystead.primitives.labels import DomainSeparationLabel
 from keystead.primitives.signatures import IdentityKey, IdentityPublicKey, verify
 
 
-class DestructionAttestation(msgspec.Struct, frozen=True, array_like=True):
+class KeyDestructionAttestation(msgspec.Struct, frozen=True, array_like=True):
     """A module's signed statement that it destroyed the sealing keys that it had before a version of the domain.
 
     The statement contains the module's public keys, because the domain does not store those of removed members. The
@@ -36,20 +36,22 @@ class DestructionAttestation(msgspec.Struct, frozen=True, array_like=True):
     signature: bytes
 
 
-CODEC: Final[DocumentCodec[DestructionAttestation]] = DocumentCodec(
-    DestructionAttestation, "keystead destruction attestation", 1
+KEY_DESTRUCTION_ATTESTATION_CODEC: Final[DocumentCodec[KeyDestructionAttestation]] = DocumentCodec(
+    KeyDestructionAttestation, "keystead destruction attestation", 1
 )
 
 
-def sign_destruction_attestation(domain: bytes, version: int, key: IdentityKey) -> DestructionAttestation:
+def sign_destruction_attestation(domain: bytes, version: int, key: IdentityKey) -> KeyDestructionAttestation:
     """Sign a module's attestation that it has destroyed its old private keys for receiving domain keys.
 
     The attestation covers every key that was replaced in domain version ``version`` or earlier. The module must already
     have destroyed these keys.
     """
-    public = key.public
-    signature = key.sign(Label.DESTRUCTION, _build_signed_content(domain, version, derive_module_id(public)))
-    return DestructionAttestation(domain, version, public.ed25519, public.mldsa65, signature)
+    public = key.public_key
+    signature = key.sign(
+        DomainSeparationLabel.DESTRUCTION, _encode_attestation_for_signing(domain, version, derive_module_id(public))
+    )
+    return KeyDestructionAttestation(domain, version, public.ed25519, public.mldsa65, signature)
 
 
 def verify_destruction_attestation(domain: bytes, encoded: bytes) -> tuple[ModuleId, int]:
@@ -57,24 +59,27 @@ def verify_destruction_attestation(domain: bytes, encoded: bytes) -> tuple[Modul
 
     Raises FormatError, SignatureError, StateMismatch.
     """
-    attestation = CODEC.decode(encoded)
+    attestation = KEY_DESTRUCTION_ATTESTATION_CODEC.decode(encoded)
     if attestation.domain != domain:
         raise StateMismatch("the module's attestation of key destruction is for another domain")
     identity = IdentityPublicKey(ed25519=attestation.ed25519, mldsa65=attestation.mldsa65)
     # The id comes from the signing keys, so a module can attest only to the destruction of its own keys.
     module = derive_module_id(identity)
     verify(
-        identity, Label.DESTRUCTION, _build_signed_content(domain, attestation.version, module), attestation.signature
+        identity,
+        DomainSeparationLabel.DESTRUCTION,
+        _encode_attestation_for_signing(domain, attestation.version, module),
+        attestation.signature,
     )
     return module, attestation.version
 
 
-def _build_signed_content(domain: bytes, version: int, module: ModuleId) -> bytes:
+def _encode_attestation_for_signing(domain: bytes, version: int, module: ModuleId) -> bytes:
     return join_length_prefixed(domain, version.to_bytes(8, "big"), module)
 
 
 @unique
-class SealingKeyEvent(Enum):
+class KeyStatusEvent(Enum):
     """An event that changes the status of a sealing key."""
 
     REPLACED = "replaced by an offer"
@@ -83,17 +88,17 @@ class SealingKeyEvent(Enum):
     ATTESTED = "destruction recorded"
 
 
-SEALING_KEY_TRANSITIONS: Final[Mapping[tuple[SealingKeyStatus, SealingKeyEvent], SealingKeyStatus]] = {
-    (SealingKeyStatus.HOLDS, SealingKeyEvent.REPLACED): SealingKeyStatus.RENEWED,
-    (SealingKeyStatus.HOLDS, SealingKeyEvent.REPLACED_OFFLINE): SealingKeyStatus.OUTSTANDING,
-    (SealingKeyStatus.HOLDS, SealingKeyEvent.MEMBER_LEFT): SealingKeyStatus.OUTSTANDING,
-    (SealingKeyStatus.RENEWED, SealingKeyEvent.MEMBER_LEFT): SealingKeyStatus.OUTSTANDING,
-    (SealingKeyStatus.OUTSTANDING, SealingKeyEvent.ATTESTED): SealingKeyStatus.DESTROYED,
+KEY_STATUS_TRANSITIONS: Final[Mapping[tuple[SealingKeyStatus, KeyStatusEvent], SealingKeyStatus]] = {
+    (SealingKeyStatus.HOLDS, KeyStatusEvent.REPLACED): SealingKeyStatus.RENEWED,
+    (SealingKeyStatus.HOLDS, KeyStatusEvent.REPLACED_OFFLINE): SealingKeyStatus.OUTSTANDING,
+    (SealingKeyStatus.HOLDS, KeyStatusEvent.MEMBER_LEFT): SealingKeyStatus.OUTSTANDING,
+    (SealingKeyStatus.RENEWED, KeyStatusEvent.MEMBER_LEFT): SealingKeyStatus.OUTSTANDING,
+    (SealingKeyStatus.OUTSTANDING, KeyStatusEvent.ATTESTED): SealingKeyStatus.DESTROYED,
 }
 """The next status of a sealing key, by its current status and the event."""
 
 
-def build_sealing_key_record(member: Member, version: int) -> SealingKeyRecord:
+def build_record_for_new_sealing_key(member: Member, version: int) -> SealingKeyRecord:
     """Return a record which states that a module receives domain keys with its current public key.
 
     ``version`` is the first version of the domain that uses this public key.
@@ -105,7 +110,7 @@ def add_sealing_key_records(
     holders: tuple[SealingKeyRecord, ...], members: Iterable[Member], version: int
 ) -> tuple[SealingKeyRecord, ...]:
     """Add the members' sealing keys to the domain's key history; raises StateMismatch if one was used before."""
-    fresh = tuple(build_sealing_key_record(member, version) for member in members)
+    fresh = tuple(build_record_for_new_sealing_key(member, version) for member in members)
     known = [holder.sealing for holder in (*holders, *fresh)]
     # Reusing a sealing key would keep old tokens readable after the key was reported as destroyed.
     if len(known) != len(set(known)):
@@ -124,9 +129,9 @@ def record_sealing_key_replacement(
     offline and may never install that version, so its old key is assumed to exist (status OUTSTANDING) until the member
     signs an attestation that it destroyed the key.
     """
-    event = SealingKeyEvent.REPLACED if member.role is MemberRole.ACTIVE else SealingKeyEvent.REPLACED_OFFLINE
+    event = KeyStatusEvent.REPLACED if member.role is MemberRole.ACTIVE else KeyStatusEvent.REPLACED_OFFLINE
     ended = tuple(
-        _mark_sealing_key_out_of_use(holder, version, event) if _is_current_key(holder, member.id) else holder
+        _mark_key_no_longer_used(holder, version, event) if _is_current_key(holder, member.id) else holder
         for holder in holders
     )
     return add_sealing_key_records(ended, (member,), version)
@@ -140,10 +145,12 @@ def record_member_departure(
     If that key replaced an older one in the preceding version of the domain, the module may still have the older key
     too. A module destroys the older key when it installs that version, and nothing proves that it did.
     """
-    return tuple(_mark_member_left(holder, version) if holder.module == module else holder for holder in holders)
+    return tuple(
+        _update_key_of_removed_member(holder, version) if holder.module == module else holder for holder in holders
+    )
 
 
-def get_join_version(holders: tuple[SealingKeyRecord, ...], module: ModuleId) -> int:
+def get_domain_version_when_joined(holders: tuple[SealingKeyRecord, ...], module: ModuleId) -> int:
     """Return the version of the domain in which a module most recently became a member."""
     since = None
     for holder in reversed(holders):
@@ -176,19 +183,19 @@ def _is_current_key(holder: SealingKeyRecord, module: ModuleId) -> bool:
     return holder.module == module and holder.until == 0
 
 
-def _mark_sealing_key_out_of_use(holder: SealingKeyRecord, version: int, event: SealingKeyEvent) -> SealingKeyRecord:
-    return msgspec.structs.replace(holder, until=version, fate=SEALING_KEY_TRANSITIONS[holder.fate, event])
+def _mark_key_no_longer_used(holder: SealingKeyRecord, version: int, event: KeyStatusEvent) -> SealingKeyRecord:
+    return msgspec.structs.replace(holder, until=version, fate=KEY_STATUS_TRANSITIONS[holder.fate, event])
 
 
-def _mark_member_left(holder: SealingKeyRecord, version: int) -> SealingKeyRecord:
+def _update_key_of_removed_member(holder: SealingKeyRecord, version: int) -> SealingKeyRecord:
     if holder.until == 0:
-        return _mark_sealing_key_out_of_use(holder, version, SealingKeyEvent.MEMBER_LEFT)
+        return _mark_key_no_longer_used(holder, version, KeyStatusEvent.MEMBER_LEFT)
     if holder.fate is SealingKeyStatus.RENEWED and holder.until == version - 1:
-        return msgspec.structs.replace(holder, fate=SEALING_KEY_TRANSITIONS[holder.fate, SealingKeyEvent.MEMBER_LEFT])
+        return msgspec.structs.replace(holder, fate=KEY_STATUS_TRANSITIONS[holder.fate, KeyStatusEvent.MEMBER_LEFT])
     return holder
 
 
 def _mark_sealing_key_destroyed(holder: SealingKeyRecord) -> SealingKeyRecord:
     return msgspec.structs.replace(
-        holder, fate=SEALING_KEY_TRANSITIONS.get((holder.fate, SealingKeyEvent.ATTESTED), holder.fate)
+        holder, fate=KEY_STATUS_TRANSITIONS.get((holder.fate, KeyStatusEvent.ATTESTED), holder.fate)
     )

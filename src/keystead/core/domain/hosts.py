@@ -50,14 +50,14 @@ def build_host_history(genesis: DomainState, changes: Iterable[DomainChange]) ->
     return HostHistory(founding_parts, frozenset(genesis.get_operators_with(Permission.LINK)), joined_with)
 
 
-def assign_to_hosts(state: DomainState, history: HostHistory) -> dict[str, list[HostPart]]:
+def group_services_by_host(state: DomainState, history: HostHistory) -> dict[str, list[HostPart]]:
     """Return the domain's active modules and other services, grouped by host name.
 
     A host is identified by its link service, which connects it to the other hosts. Hosts that have only a link service
     are omitted.
     """
     links = list(state.get_operators_with(Permission.LINK).values())
-    founding_link = _find_link_of_first_host(links, history)
+    founding_link = _find_link_service_of_original_host(links, history)
     hosts: dict[str, list[HostPart]] = {}
     for part in _list_modules_and_services(state):
         arrived_with = founding_link if part.id in history.founding_parts else history.joined_with.get(part.id)
@@ -71,7 +71,7 @@ def assign_to_hosts(state: DomainState, history: HostHistory) -> dict[str, list[
 
 def find_services_without_host(state: DomainState, history: HostHistory) -> list[HostPart]:
     """Return the active modules and the services that belong to no known host."""
-    assigned = {part.id for parts in assign_to_hosts(state, history).values() for part in parts}
+    assigned = {part.id for parts in group_services_by_host(state, history).values() for part in parts}
     return [part for part in _list_modules_and_services(state) if part.id not in assigned]
 
 
@@ -81,7 +81,7 @@ def _list_modules_and_services(state: DomainState) -> list[HostPart]:
     return [*modules, *(operator for operator in state.operators if _SERVICE_PERMISSIONS & set(operator.permissions))]
 
 
-def _find_link_of_first_host(links: Iterable[Operator], history: HostHistory) -> bytes | None:
+def _find_link_service_of_original_host(links: Iterable[Operator], history: HostHistory) -> bytes | None:
     """Return the ID of the service that connects the domain's original host to the other hosts.
 
     Returns None unless there is exactly one candidate. If the original host was set up without a host name, this

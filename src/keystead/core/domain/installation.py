@@ -36,7 +36,7 @@ class SubmissionDecision(IntEnum):
     """The token was accepted and then abandoned; it can never be installed."""
 
 
-def decide_submission(
+def decide_whether_to_accept_domain_token(
     requested: DomainVersionReference,
     predecessor: bytes,
     installed: DomainVersionReference,
@@ -64,7 +64,7 @@ def decide_submission(
 
 
 @unique
-class InstallationStage(IntEnum):
+class TokenInstallationStage(IntEnum):
     """The progress of an accepted token's installation. Numbers are never reused."""
 
     ACCEPTED = 1
@@ -81,7 +81,7 @@ class InstallationStage(IntEnum):
 
 
 @unique
-class InstallationEvent(IntEnum):
+class TokenInstallationEvent(IntEnum):
     """An event that moves an installation to its next stage."""
 
     PROMISED_BY_ALL = 1
@@ -94,13 +94,15 @@ class InstallationEvent(IntEnum):
     """
 
 
-TRANSITIONS: Final[Mapping[tuple[InstallationStage, InstallationEvent], InstallationStage]] = {
-    (InstallationStage.ACCEPTED, InstallationEvent.PROMISED_BY_ALL): InstallationStage.SPREADING,
-    (InstallationStage.SPREADING, InstallationEvent.INSTALLED_BY_ALL): InstallationStage.INSTALLED,
-    (InstallationStage.ACCEPTED, InstallationEvent.ABANDON_APPROVED): InstallationStage.ABANDONING,
-    (InstallationStage.SPREADING, InstallationEvent.ABANDON_APPROVED): InstallationStage.ABANDONING,
-    (InstallationStage.ABANDONING, InstallationEvent.ABANDON_APPROVED): InstallationStage.ABANDONING,
-    (InstallationStage.ABANDONING, InstallationEvent.FOUND_INSTALLED): InstallationStage.SPREADING,
+TOKEN_INSTALLATION_TRANSITIONS: Final[
+    Mapping[tuple[TokenInstallationStage, TokenInstallationEvent], TokenInstallationStage]
+] = {
+    (TokenInstallationStage.ACCEPTED, TokenInstallationEvent.PROMISED_BY_ALL): TokenInstallationStage.SPREADING,
+    (TokenInstallationStage.SPREADING, TokenInstallationEvent.INSTALLED_BY_ALL): TokenInstallationStage.INSTALLED,
+    (TokenInstallationStage.ACCEPTED, TokenInstallationEvent.ABANDON_APPROVED): TokenInstallationStage.ABANDONING,
+    (TokenInstallationStage.SPREADING, TokenInstallationEvent.ABANDON_APPROVED): TokenInstallationStage.ABANDONING,
+    (TokenInstallationStage.ABANDONING, TokenInstallationEvent.ABANDON_APPROVED): TokenInstallationStage.ABANDONING,
+    (TokenInstallationStage.ABANDONING, TokenInstallationEvent.FOUND_INSTALLED): TokenInstallationStage.SPREADING,
 }
 """The next stage, by current stage and event. The coordinator stores each stage before it starts that stage's work, so
 that it can continue after a restart.
@@ -120,13 +122,13 @@ class TokenSubmission(msgspec.Struct, frozen=True, kw_only=True):
     """Milliseconds since the epoch."""
 
 
-class AcceptedToken(msgspec.Struct, frozen=True, kw_only=True):
+class AcceptedDomainToken(msgspec.Struct, frozen=True, kw_only=True):
     """A domain token that the coordinator has accepted, and the progress of installing it on the modules."""
 
     token: bytes
     submitter: OperatorId
     decided: int
-    stage: InstallationStage
+    stage: TokenInstallationStage
     promises: Mapping[ModuleId, bytes]
     installed: Mapping[ModuleId, int]
     """When the coordinator learned that each member had installed the token, in milliseconds since the epoch."""
@@ -143,39 +145,39 @@ class TokenRepository(Protocol):
     their hash.
     """
 
-    async def save_submission(self, submission: TokenSubmission) -> None:
+    async def save_submitted_domain_token(self, submission: TokenSubmission) -> None:
         """Store a submission and its decision in one transaction.
 
         Raises ConflictError if another token with the same predecessor is already accepted. A token that was rejected
         can be accepted later, but not the reverse.
         """
 
-    async def save_install_promise(self, token: bytes, member: ModuleId, promise: bytes) -> None:
+    async def save_promise_to_install_token(self, token: bytes, member: ModuleId, promise: bytes) -> None:
         """Store a module's signed commitment to install this version of the domain and no competing one.
 
         Calling this again has no effect.
         """
 
-    async def save_installation(self, token: bytes, member: ModuleId, now: int) -> None:
+    async def mark_token_installed_on_member(self, token: bytes, member: ModuleId, now: int) -> None:
         """Store the time at which a member installed an accepted token. An earlier entry is not overwritten."""
 
-    async def set_stage(self, token: bytes, stage: InstallationStage) -> None:
+    async def set_token_installation_stage(self, token: bytes, stage: TokenInstallationStage) -> None:
         """Store how far the rollout of a domain token to the modules has progressed. The stage INSTALLED is final."""
 
-    async def save_abandonment_request(self, token: bytes, approved: bytes) -> None:
+    async def save_request_to_abandon_token(self, token: bytes, approved: bytes) -> None:
         """Store an approved request to cancel the rollout of a domain token, and update the rollout's stage.
 
         Deletes the confirmations that modules signed for any other request to cancel this rollout.
         """
 
-    async def save_abandon_confirmation(self, token: bytes, member: ModuleId, release: bytes) -> None:
+    async def save_consent_to_abandon_token(self, token: bytes, member: ModuleId, release: bytes) -> None:
         """Store a module's signed statement that it will not install a domain token; idempotent."""
 
     async def mark_abandoned(self, token: bytes) -> None:
         """Mark a domain token's rollout as cancelled, so that another token can become the next version."""
 
-    async def list_abandoned(self) -> list[AcceptedToken]:
+    async def list_abandoned_domain_tokens(self) -> list[AcceptedDomainToken]:
         """Return the abandoned tokens in order of version."""
 
-    async def list_accepted(self) -> list[AcceptedToken]:
+    async def list_accepted_domain_tokens(self) -> list[AcceptedDomainToken]:
         """Return the accepted tokens in order of version, as a consistent snapshot."""

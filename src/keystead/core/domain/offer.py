@@ -15,7 +15,7 @@ from keystead.core.encoding import Bytes16, Bytes32, DocumentCodec
 from keystead.core.tokens.envelope import join_length_prefixed
 from keystead.errors import StateMismatch
 from keystead.identifiers import ModuleId
-from keystead.primitives.labels import Label
+from keystead.primitives.labels import DomainSeparationLabel
 from keystead.primitives.signatures import IdentityKey, verify
 
 
@@ -38,7 +38,9 @@ class ProposedSealingKey(msgspec.Struct, frozen=True, array_like=True):
         check_sealing_key(self.sealing, self.slot)
 
 
-CODEC: Final[DocumentCodec[ProposedSealingKey]] = DocumentCodec(ProposedSealingKey, "keystead offer", 1)
+PROPOSED_SEALING_KEY_CODEC: Final[DocumentCodec[ProposedSealingKey]] = DocumentCodec(
+    ProposedSealingKey, "keystead offer", 1
+)
 
 
 def sign_proposed_sealing_key(
@@ -53,10 +55,12 @@ def sign_proposed_sealing_key(
 ) -> ProposedSealingKey:
     """Sign the new sealing key that a member proposes. The caller must have stored the private key durably."""
     unsigned = ProposedSealingKey(domain, predecessor, dropping, number, member, sealing, slot, b"")
-    return msgspec.structs.replace(unsigned, signature=key.sign(Label.OFFER, _build_signed_content(unsigned)))
+    return msgspec.structs.replace(
+        unsigned, signature=key.sign(DomainSeparationLabel.OFFER, _build_signed_content(unsigned))
+    )
 
 
-def apply_proposed_sealing_key(state: DomainState, predecessor: bytes, dropping: bytes, encoded: bytes) -> Member:
+def update_member_with_proposed_key(state: DomainState, predecessor: bytes, dropping: bytes, encoded: bytes) -> Member:
     """Verify a module's proposal of a new public key for receiving domain keys, and return its updated entry.
 
     The proposal also states where the module stores its root secret, and the entry is updated with that too.
@@ -64,7 +68,7 @@ def apply_proposed_sealing_key(state: DomainState, predecessor: bytes, dropping:
     Raises StateMismatch if the proposal is for a different change, comes from a module outside the domain, or would
     replace the RSA key of the module's HSM. Also raises FormatError and SignatureError.
     """
-    offer = CODEC.decode(encoded)
+    offer = PROPOSED_SEALING_KEY_CODEC.decode(encoded)
     member = state.find_member(ModuleId(offer.member))
     expected = (state.domain, predecessor, dropping)
     # Stops the replay of an offer for another state or another change.
@@ -73,7 +77,7 @@ def apply_proposed_sealing_key(state: DomainState, predecessor: bytes, dropping:
             "the module's new public key was proposed for a different change request or domain version, "
             "or the module is not a member of the domain"
         )
-    verify(member.identity, Label.OFFER, _build_signed_content(offer), offer.signature)
+    verify(member.identity, DomainSeparationLabel.OFFER, _build_signed_content(offer), offer.signature)
     renewed = msgspec.structs.replace(member, sealing=offer.sealing, slot=offer.slot)
     # Operators approved the RSA key in the member's HSM. A compromised module could offer an RSA key that is not in an
     # HSM, and use it to extract the domain keys (M37).

@@ -23,7 +23,7 @@ Attributes: TypeAlias = Annotated[tuple[Attribute, ...], Meta(max_length=32)]
 """Sorted, without duplicates."""
 
 
-class PlacementAttributes(msgspec.Struct, frozen=True, array_like=True):
+class ModuleOrOperatorAttributes(msgspec.Struct, frozen=True, array_like=True):
     """The attributes that a quorum gave to one module or operator."""
 
     id: Bytes16
@@ -36,14 +36,14 @@ class PlacementAttributes(msgspec.Struct, frozen=True, array_like=True):
             raise ValueError("each listed module or operator needs at least one attribute, such as place=frankfurt")
 
 
-class Placement(msgspec.Struct, frozen=True, array_like=True, dict=True):
+class DomainAttributes(msgspec.Struct, frozen=True, array_like=True, dict=True):
     """The attributes in a domain. A module or operator (a party) may get its attributes before it is added."""
 
     required_of_modules: Attributes = ()
     """The attributes that every module must have."""
     required_of_operators: Attributes = ()
     """The attributes that every operator with the GOVERN permission must have."""
-    parties: tuple[PlacementAttributes, ...] = ()
+    parties: tuple[ModuleOrOperatorAttributes, ...] = ()
     """Sorted by id."""
 
     def __post_init__(self) -> None:

@@ -13,16 +13,16 @@ import msgspec
 
 from keystead.core.domain.change_request import RecoverDomain, RemoveHost, RemoveMember
 from keystead.core.domain.state import DomainState
-from keystead.core.domain.succession import VerifiedNextToken
+from keystead.core.domain.succession import VerifiedDomainToken
 from keystead.core.encoding import Bytes16, Bytes32, DocumentCodec
 from keystead.core.tokens.envelope import join_length_prefixed
 from keystead.errors import PromiseMissing
 from keystead.identifiers import ModuleId
-from keystead.primitives.labels import Label
+from keystead.primitives.labels import DomainSeparationLabel
 from keystead.primitives.signatures import IdentityKey, verify
 
 
-class InstallPromise(msgspec.Struct, frozen=True, array_like=True):
+class PromiseToInstallDomainToken(msgspec.Struct, frozen=True, array_like=True):
     """A member's signed commitment to install this successor of this predecessor, and no other."""
 
     domain: Bytes32
@@ -32,19 +32,23 @@ class InstallPromise(msgspec.Struct, frozen=True, array_like=True):
     signature: bytes
 
 
-CODEC: Final[DocumentCodec[InstallPromise]] = DocumentCodec(InstallPromise, "keystead promise", 1)
+PROMISE_TO_INSTALL_CODEC: Final[DocumentCodec[PromiseToInstallDomainToken]] = DocumentCodec(
+    PromiseToInstallDomainToken, "keystead promise", 1
+)
 
 
-def sign_install_promise(
+def sign_promise_to_install_domain_token(
     domain: bytes, predecessor: bytes, successor: bytes, member: ModuleId, identity: IdentityKey
-) -> InstallPromise:
+) -> PromiseToInstallDomainToken:
     """Sign a member's promise to install a domain token. The promise must be stored durably before it is sent."""
     content = _build_signed_content(domain, predecessor, successor, member)
-    return InstallPromise(domain, predecessor, successor, member, identity.sign(Label.PROMISE, content))
+    return PromiseToInstallDomainToken(
+        domain, predecessor, successor, member, identity.sign(DomainSeparationLabel.PROMISE, content)
+    )
 
 
-def get_members_that_must_promise_install(
-    predecessor: DomainState, successor: VerifiedNextToken
+def get_members_needed_to_install_token(
+    predecessor: DomainState, successor: VerifiedDomainToken
 ) -> frozenset[ModuleId]:
     """Return the modules whose signed promise is required before the next domain token can be installed.
 
@@ -60,38 +64,40 @@ def get_members_that_must_promise_install(
     return (predecessor.active_member_ids | remaining) - _get_lost_members(predecessor, successor)
 
 
-def _get_lost_members(predecessor: DomainState, successor: VerifiedNextToken) -> frozenset[ModuleId]:
+def _get_lost_members(predecessor: DomainState, successor: VerifiedDomainToken) -> frozenset[ModuleId]:
     change = successor.request.change
     if isinstance(change, RecoverDomain) or (isinstance(change, RemoveMember | RemoveHost) and change.lost):
         return frozenset(predecessor.members_by_id.keys() - successor.state.members_by_id.keys())
     return frozenset()
 
 
-def require_install_promises(
-    predecessor: DomainState, predecessor_hash: bytes, successor: VerifiedNextToken, encoded: Iterable[bytes]
+def require_promises_to_install_domain_token(
+    predecessor: DomainState, predecessor_hash: bytes, successor: VerifiedDomainToken, encoded: Iterable[bytes]
 ) -> None:
     """Verify the required members' promises to install a token; raises FormatError, SignatureError, PromiseMissing."""
-    missing = set(get_members_that_must_promise_install(predecessor, successor))
+    missing = set(get_members_needed_to_install_token(predecessor, successor))
     for document in encoded:
-        missing.discard(verify_install_promise(predecessor, predecessor_hash, successor.hash, document))
+        missing.discard(verify_promise_to_install_domain_token(predecessor, predecessor_hash, successor.hash, document))
     if missing:
         raise PromiseMissing(f"{len(missing)} required promises for this successor are missing")
 
 
-def verify_install_promise(
+def verify_promise_to_install_domain_token(
     predecessor: DomainState, predecessor_hash: bytes, successor_hash: bytes, encoded: bytes
 ) -> ModuleId:
     """Verify a member's signed promise to install this domain token and no other; return the member's id.
 
     Raises FormatError, SignatureError, and PromiseMissing if the promise is for a different token or not from a member.
     """
-    promise = CODEC.decode(encoded)
+    promise = PROMISE_TO_INSTALL_CODEC.decode(encoded)
     member = predecessor.find_member(ModuleId(promise.member))
     expected = (predecessor.domain, predecessor_hash, successor_hash)
     # Stops the coordinator (T5) from counting a promise that was given for a competing token, or by an outsider.
     if member is None or (promise.domain, promise.predecessor, promise.successor) != expected:
         raise PromiseMissing("the promise is for another successor, or not from a member")
-    verify(member.identity, Label.PROMISE, _build_signed_content(*expected, member.id), promise.signature)
+    verify(
+        member.identity, DomainSeparationLabel.PROMISE, _build_signed_content(*expected, member.id), promise.signature
+    )
     return member.id
 
 

@@ -101,7 +101,7 @@ def check_rules(rules: QuorumRules, governors: AbstractSet[OperatorId]) -> None:
 
     The default rule (``rules.constitutional``) applies to every kind of change that has no rule of its own.
     """
-    _check_structure(rules.constitutional, governors)
+    _validate_quorum_rule(rules.constitutional, governors)
     kinds = [routine_rule.kind for routine_rule in rules.routine]
     # Stops a weak rule for adding members or changing rules, through which a minority (T7) could take over.
     if kinds != sorted(set(kinds)) or not KEY_ROTATION_REQUEST_KINDS.issuperset(kinds):
@@ -111,7 +111,7 @@ def check_rules(rules: QuorumRules, governors: AbstractSet[OperatorId]) -> None:
         )
     minimal_quorums = _list_minimal_quorums(_simplify_rule(rules.constitutional))
     for routine_rule in rules.routine:
-        _check_structure(routine_rule.rule, governors)
+        _validate_quorum_rule(routine_rule.rule, governors)
         routine = _simplify_rule(routine_rule.rule)
         if not all(_is_satisfied(routine, signers) for signers in minimal_quorums):
             raise UnsatisfiableRule(
@@ -125,7 +125,7 @@ def _is_satisfied(rule: Rule, signers: AbstractSet[bytes]) -> bool:
     return sum(_is_satisfied(part, signers) for part in rule.rules) >= rule.count
 
 
-def _check_structure(rule: Rule, governors: AbstractSet[bytes]) -> None:
+def _validate_quorum_rule(rule: Rule, governors: AbstractSet[bytes]) -> None:
     _check_rule_satisfiable(rule, governors)
     everyone = list(iter_operators(rule))
     # Stops one operator's signature from counting toward several parts of a rule.

@@ -10,14 +10,14 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
-from keystead.core.domain.change_request import ChangePlacement, RecoverDomain
-from keystead.core.domain.placement import PlacementAttributes
+from keystead.core.domain.change_request import RecoverDomain, ReplaceDomainAttributes
+from keystead.core.domain.placement import ModuleOrOperatorAttributes
 from keystead.core.domain.state import DomainState, Member, MemberRole
 
 
-def plan_next_change(
+def plan_next_recovery_step(
     state: DomainState, recovery_member: Member, new: Sequence[Member]
-) -> RecoverDomain | ChangePlacement:
+) -> RecoverDomain | ReplaceDomainAttributes:
     """Return the next change to make to the domain during disaster recovery.
 
     After the last change, the domain consists of ``recovery_member`` and the modules in ``new``.
@@ -31,5 +31,5 @@ def plan_next_change(
     parties = {party.id: party for party in placement.parties}
     for module in lacking:
         attributes = {*placement.required_of_modules, *placement.attributes_by_id.get(module.id, ())}
-        parties[module.id] = PlacementAttributes(module.id, tuple(sorted(attributes)))
-    return ChangePlacement(replace(placement, parties=tuple([parties[party] for party in sorted(parties)])))
+        parties[module.id] = ModuleOrOperatorAttributes(module.id, tuple(sorted(attributes)))
+    return ReplaceDomainAttributes(replace(placement, parties=tuple([parties[party] for party in sorted(parties)])))

@@ -15,20 +15,20 @@ from typing import Final
 
 import msgspec
 
-from keystead.core.domain.change_request import APPROVED_REQUEST_CODEC, AbandonToken
-from keystead.core.domain.promise import get_members_that_must_promise_install
+from keystead.core.domain.change_request import APPROVED_REQUEST_CODEC, AbandonPendingDomainToken
+from keystead.core.domain.promise import get_members_needed_to_install_token
 from keystead.core.domain.state import DomainState, Member
-from keystead.core.domain.succession import VerifiedNextToken, verify_approved_change, verify_next_token
+from keystead.core.domain.succession import VerifiedDomainToken, verify_approved_change, verify_next_domain_token
 from keystead.core.encoding import Bytes16, Bytes32, DocumentCodec
 from keystead.core.tokens.envelope import join_length_prefixed
 from keystead.errors import Abandoned, NotAMember, PromiseBroken, StateMismatch
 from keystead.identifiers import ModuleId
 from keystead.primitives.digest import sha256
-from keystead.primitives.labels import Label
+from keystead.primitives.labels import DomainSeparationLabel
 from keystead.primitives.signatures import IdentityKey, verify
 
 
-class AbandonTokenDecision(msgspec.Struct, frozen=True, array_like=True):
+class DecisionToAbandonDomainToken(msgspec.Struct, frozen=True, array_like=True):
     """A quorum's decision to abandon a successor, with the hash of the request."""
 
     successor: Bytes32
@@ -36,7 +36,7 @@ class AbandonTokenDecision(msgspec.Struct, frozen=True, array_like=True):
     request: Bytes32
 
 
-class AbandonConfirmation(msgspec.Struct, frozen=True, array_like=True):
+class ConsentToAbandonDomainToken(msgspec.Struct, frozen=True, array_like=True):
     """A module's signed statement that it has not installed this successor, and will neither promise nor install it.
 
     The one exception: the module still installs the successor if another module proves that it has already installed
@@ -45,14 +45,14 @@ class AbandonConfirmation(msgspec.Struct, frozen=True, array_like=True):
 
     domain: Bytes32
     predecessor: Bytes32
-    abandonment: AbandonTokenDecision
+    abandonment: DecisionToAbandonDomainToken
     had_promised: bool
     """Whether the module had already promised to install the successor. If so, others may still hold that promise."""
     module: Bytes16
     signature: bytes
 
 
-class AbandonmentProof(msgspec.Struct, frozen=True, array_like=True):
+class ProofOfAbandonedDomainToken(msgspec.Struct, frozen=True, array_like=True):
     """The documents that prove that a successor can never be installed."""
 
     token: bytes
@@ -63,41 +63,45 @@ class AbandonmentProof(msgspec.Struct, frozen=True, array_like=True):
     """The modules' signed statements, in response to this request, that they will not install the token."""
 
 
-CODEC: Final[DocumentCodec[AbandonConfirmation]] = DocumentCodec(AbandonConfirmation, "keystead release", 1)
+CODEC: Final[DocumentCodec[ConsentToAbandonDomainToken]] = DocumentCodec(
+    ConsentToAbandonDomainToken, "keystead release", 1
+)
 
 
 def verify_abandonment_request(
     state: DomainState, state_hash: bytes, encoded: bytes, now: int | None
-) -> AbandonTokenDecision:
+) -> DecisionToAbandonDomainToken:
     """Verify a quorum's request to cancel a pending version of the domain, and return the decision in the request.
 
     Errors from ``verify_approved_change`` propagate.
     """
-    abandonment = verify_approved_change(state, state_hash, encoded, now, AbandonToken)
-    return AbandonTokenDecision(
+    abandonment = verify_approved_change(state, state_hash, encoded, now, AbandonPendingDomainToken)
+    return DecisionToAbandonDomainToken(
         abandonment.successor, abandonment.lost, sha256(APPROVED_REQUEST_CODEC.decode(encoded).request)
     )
 
 
-def sign_abandon_confirmation(
+def sign_consent_to_abandon_domain_token(
     domain: bytes,
     predecessor: bytes,
-    abandonment: AbandonTokenDecision,
+    abandonment: DecisionToAbandonDomainToken,
     module: ModuleId,
     key: IdentityKey,
     *,
     had_promised: bool,
-) -> AbandonConfirmation:
+) -> ConsentToAbandonDomainToken:
     """Sign a module's confirmation that it will not install an abandoned domain token.
 
     The confirmation must be stored durably before it is sent.
     """
-    unsigned = AbandonConfirmation(domain, predecessor, abandonment, had_promised, module, b"")
-    return msgspec.structs.replace(unsigned, signature=key.sign(Label.RELEASE, _build_signed_content(unsigned)))
+    unsigned = ConsentToAbandonDomainToken(domain, predecessor, abandonment, had_promised, module, b"")
+    return msgspec.structs.replace(
+        unsigned, signature=key.sign(DomainSeparationLabel.RELEASE, _build_signed_content(unsigned))
+    )
 
 
-def verify_abandon_confirmation(
-    state: DomainState, state_hash: bytes, abandonment: AbandonTokenDecision, releaser: Member, encoded: bytes
+def verify_consent_to_abandon_domain_token(
+    state: DomainState, state_hash: bytes, abandonment: DecisionToAbandonDomainToken, releaser: Member, encoded: bytes
 ) -> bool:
     """Verify a module's confirmation that it will not install an abandoned domain token.
 
@@ -108,11 +112,11 @@ def verify_abandon_confirmation(
     # Stops a release from being reused for another token, or for a request with a different list of lost members.
     if (release.domain, release.predecessor, release.abandonment) != (state.domain, state_hash, abandonment):
         raise StateMismatch("the release is for another successor or another request")
-    verify(releaser.identity, Label.RELEASE, _build_signed_content(release), release.signature)
+    verify(releaser.identity, DomainSeparationLabel.RELEASE, _build_signed_content(release), release.signature)
     return release.had_promised
 
 
-def read_abandon_confirmation_signer(encoded: bytes) -> ModuleId:
+def read_id_of_consenting_module(encoded: bytes) -> ModuleId:
     """Return the id of the module that an encoded ConsentToAbandonDomainToken names as its signer.
 
     The signature is not verified. Raises FormatError.
@@ -120,13 +124,15 @@ def read_abandon_confirmation_signer(encoded: bytes) -> ModuleId:
     return ModuleId(CODEC.decode(encoded).module)
 
 
-def get_modules_that_could_install(predecessor: DomainState, successor: VerifiedNextToken) -> dict[ModuleId, Member]:
+def get_members_before_or_after_change(
+    predecessor: DomainState, successor: VerifiedDomainToken
+) -> dict[ModuleId, Member]:
     """Return the modules that could install the next domain token: the members before and after the change."""
     return {**predecessor.members_by_id, **successor.state.members_by_id}
 
 
-def get_members_that_must_confirm_abandon(
-    predecessor: DomainState, successor: VerifiedNextToken
+def get_members_needed_to_abandon_token(
+    predecessor: DomainState, successor: VerifiedDomainToken
 ) -> frozenset[ModuleId]:
     """Return the modules that must agree to cancel a domain token after all members have promised to install it.
 
@@ -136,10 +142,10 @@ def get_members_that_must_confirm_abandon(
     return predecessor.active_member_ids | successor.state.active_member_ids
 
 
-def is_abandoned(
+def is_domain_token_abandoned(
     predecessor: DomainState,
-    successor: VerifiedNextToken,
-    abandonment: AbandonTokenDecision,
+    successor: VerifiedDomainToken,
+    abandonment: DecisionToAbandonDomainToken,
     had_promised: dict[ModuleId, bool],
 ) -> bool:
     """Return whether enough modules have agreed to cancel the next domain token that it can never be installed.
@@ -150,59 +156,61 @@ def is_abandoned(
     - A module whose promise the token requires has agreed, and never gave that promise.
     - Every module in ``get_members_needed_to_abandon_token`` has agreed or was declared lost.
     """
-    if any(
-        had_promised.get(module) is False for module in get_members_that_must_promise_install(predecessor, successor)
-    ):
+    if any(had_promised.get(module) is False for module in get_members_needed_to_install_token(predecessor, successor)):
         return True
-    return get_members_that_must_confirm_abandon(predecessor, successor) <= had_promised.keys() | set(
+    return get_members_needed_to_abandon_token(predecessor, successor) <= had_promised.keys() | set(
         map(ModuleId, abandonment.lost)
     )
 
 
-def require_abandoned(state: DomainState, state_hash: bytes, abandonment_proof: AbandonmentProof) -> bytes:
+def verify_domain_token_was_abandoned(
+    state: DomainState, state_hash: bytes, abandonment_proof: ProofOfAbandonedDomainToken
+) -> bytes:
     """Verify the proof that a pending version of the domain was cancelled, and return the hash of its domain token.
 
     Raises PromiseBroken if too few modules agreed to the cancellation, because their promises to install the token then
     still hold. Errors from ``succession.verify_next_domain_token``, ``verify_abandonment_request`` and
     ``verify_consent_to_abandon_domain_token`` propagate.
     """
-    successor = verify_next_token(state, state_hash, abandonment_proof.token, None)
+    successor = verify_next_domain_token(state, state_hash, abandonment_proof.token, None)
     abandonment = verify_abandonment_request(state, state_hash, abandonment_proof.approved, None)
     if abandonment.successor != successor.hash:
         raise StateMismatch(
             "the request to abandon a domain token names a different token than the one supplied with it"
         )
-    if not is_abandoned(
+    if not is_domain_token_abandoned(
         state,
         successor,
         abandonment,
-        _verify_abandon_confirmations(state, state_hash, successor, abandonment, abandonment_proof.releases),
+        _verify_consents_to_abandon_token(state, state_hash, successor, abandonment, abandonment_proof.releases),
     ):
         raise PromiseBroken("too few modules have agreed to cancel the pending change to the domain")
     return successor.hash
 
 
-def _verify_abandon_confirmations(
+def _verify_consents_to_abandon_token(
     state: DomainState,
     state_hash: bytes,
-    successor: VerifiedNextToken,
-    abandonment: AbandonTokenDecision,
+    successor: VerifiedDomainToken,
+    abandonment: DecisionToAbandonDomainToken,
     releases: Iterable[bytes],
 ) -> dict[ModuleId, bool]:
-    installers = get_modules_that_could_install(state, successor)
+    installers = get_members_before_or_after_change(state, successor)
     had_promised = {}
     for encoded in releases:
-        releaser = installers.get(read_abandon_confirmation_signer(encoded))
+        releaser = installers.get(read_id_of_consenting_module(encoded))
         if releaser is None:
             raise StateMismatch(
                 "a module that agreed to cancel the pending change is neither a member of the domain "
                 "nor added by that change"
             )
-        had_promised[releaser.id] = verify_abandon_confirmation(state, state_hash, abandonment, releaser, encoded)
+        had_promised[releaser.id] = verify_consent_to_abandon_domain_token(
+            state, state_hash, abandonment, releaser, encoded
+        )
     return had_promised
 
 
-def _build_signed_content(release: AbandonConfirmation) -> bytes:
+def _build_signed_content(release: ConsentToAbandonDomainToken) -> bytes:
     abandonment = release.abandonment
     lost = join_length_prefixed(*abandonment.lost)
     return join_length_prefixed(
@@ -216,7 +224,7 @@ def _build_signed_content(release: AbandonConfirmation) -> bytes:
     )
 
 
-class InstallConfirmation(msgspec.Struct, frozen=True, array_like=True):
+class ConfirmationOfInstalledDomainToken(msgspec.Struct, frozen=True, array_like=True):
     """A module's signed statement that it has installed this token."""
 
     domain: Bytes32
@@ -225,18 +233,20 @@ class InstallConfirmation(msgspec.Struct, frozen=True, array_like=True):
     signature: bytes
 
 
-INSTALL_CONFIRMATION_CODEC: Final[DocumentCodec[InstallConfirmation]] = DocumentCodec(
-    InstallConfirmation, "keystead followed token", 1
+INSTALL_CONFIRMATION_CODEC: Final[DocumentCodec[ConfirmationOfInstalledDomainToken]] = DocumentCodec(
+    ConfirmationOfInstalledDomainToken, "keystead followed token", 1
 )
 
 
-def sign_install_confirmation(domain: bytes, token: bytes, member: ModuleId, key: IdentityKey) -> InstallConfirmation:
+def confirm_domain_token_is_installed(
+    domain: bytes, token: bytes, member: ModuleId, key: IdentityKey
+) -> ConfirmationOfInstalledDomainToken:
     """Sign a module's confirmation that it has installed a version of the domain.
 
     ``token`` is the hash of the domain token that describes this version.
     """
-    return InstallConfirmation(
-        domain, token, member, key.sign(Label.FOLLOWED, join_length_prefixed(domain, token, member))
+    return ConfirmationOfInstalledDomainToken(
+        domain, token, member, key.sign(DomainSeparationLabel.FOLLOWED, join_length_prefixed(domain, token, member))
     )
 
 
@@ -250,12 +260,17 @@ def verify_install_confirmation(state: DomainState, token: bytes, encoded: bytes
     member = state.find_member(ModuleId(statement.member))
     if member is None or (statement.domain, statement.token) != (state.domain, token):
         raise NotAMember("the statement is for another token, or not from a member")
-    verify(member.identity, Label.FOLLOWED, join_length_prefixed(state.domain, token, member.id), statement.signature)
+    verify(
+        member.identity,
+        DomainSeparationLabel.FOLLOWED,
+        join_length_prefixed(state.domain, token, member.id),
+        statement.signature,
+    )
     return member
 
 
-def require_install_confirmation(
-    predecessor: DomainState, successor: VerifiedNextToken, lost: AbstractSet[bytes], encoded: bytes
+def require_proof_of_installed_domain_token(
+    predecessor: DomainState, successor: VerifiedDomainToken, lost: AbstractSet[bytes], encoded: bytes
 ) -> None:
     """Verify a module's signed confirmation that it has installed the domain token ``successor``.
 
@@ -268,9 +283,11 @@ def require_install_confirmation(
     Also raises FormatError and SignatureError.
     """
     statement = INSTALL_CONFIRMATION_CODEC.decode(encoded)
-    member = get_modules_that_could_install(predecessor, successor).get(ModuleId(statement.member))
+    member = get_members_before_or_after_change(predecessor, successor).get(ModuleId(statement.member))
     expected = (predecessor.domain, successor.hash)
     # A member that was declared lost must not be able to revive a token that the others have replaced.
     if member is None or member.id in lost or (statement.domain, statement.token) != expected:
         raise Abandoned("no eligible module states that it has installed the token")
-    verify(member.identity, Label.FOLLOWED, join_length_prefixed(*expected, member.id), statement.signature)
+    verify(
+        member.identity, DomainSeparationLabel.FOLLOWED, join_length_prefixed(*expected, member.id), statement.signature
+    )

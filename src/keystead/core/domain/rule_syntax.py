@@ -105,7 +105,7 @@ class _RuleParser:
             rule = self.parse_rule()
             self._expect(")")
             return rule
-        count = self._parse_count()
+        count = self._parse_signature_threshold()
         self._expect("of")
         self._expect("(")
         rule = self._parse_rules(count) if self._peek() == "(" or self._is_group() else self._parse_operators(count)
@@ -132,7 +132,7 @@ class _RuleParser:
             raise FormatError("a group in the quorum rule names an operator twice")
         return OperatorThreshold(count, tuple(sorted(operators)))
 
-    def _parse_count(self) -> int:
+    def _parse_signature_threshold(self) -> int:
         word = self._next_token()
         if word not in _VALID_THRESHOLD_STRINGS:
             raise FormatError(

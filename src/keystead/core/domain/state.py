@@ -8,14 +8,14 @@ from typing import Annotated, Any
 import msgspec
 from msgspec import Meta
 
-from keystead.core.domain.placement import Placement
+from keystead.core.domain.placement import DomainAttributes
 from keystead.core.domain.quorum import QuorumRules
 from keystead.core.encoding import Bytes16, Bytes32
 from keystead.errors import NoDomain, NotPermitted, UnknownOperator
 from keystead.identifiers import DomainId, DomainKeyId, ModuleId, OperatorId
 from keystead.primitives import hpke
 from keystead.primitives.digest import format_fingerprint, hash_with_label
-from keystead.primitives.labels import Label
+from keystead.primitives.labels import DomainSeparationLabel
 from keystead.primitives.openssh import OperatorPublicKey
 from keystead.primitives.signatures import IdentityPublicKey
 
@@ -144,14 +144,14 @@ class Operator(msgspec.Struct, frozen=True, array_like=True, dict=True):
         return cls(name, public.to_wire(), tuple(sorted(permissions)))
 
     @cached_property
-    def public(self) -> OperatorPublicKey:
+    def public_key(self) -> OperatorPublicKey:
         """The decoded public key; raises FormatError if it is invalid."""
         return OperatorPublicKey.from_wire(self.key)
 
     @cached_property
     def id(self) -> OperatorId:
         """The operator's id, derived from the key."""
-        return derive_operator_id(self.public)
+        return derive_operator_id(self.public_key)
 
 
 @unique
@@ -235,7 +235,7 @@ class DomainState(msgspec.Struct, frozen=True, array_like=True, dict=True):
     """In the order in which they were dropped."""
     holders: tuple[SealingKeyRecord, ...] = ()
     """Every sealing key to which the domain keys in a token were ever encrypted, oldest first."""
-    placement: Placement = Placement()
+    placement: DomainAttributes = DomainAttributes()
     """The encoding omits this field while it is empty (``omit_attributes_if_empty``)."""
 
     @property
@@ -273,7 +273,7 @@ class DomainState(msgspec.Struct, frozen=True, array_like=True, dict=True):
         """Return the operator with this id, or None."""
         return self.operators_by_id.get(operator)
 
-    def require_approver_or_submitter(self, operator: OperatorId, who: str) -> Operator:
+    def require_permission_for_domain_changes(self, operator: OperatorId, who: str) -> Operator:
         """Return the operator if it may approve or deliver domain changes; raises UnknownOperator, NotPermitted.
 
         ``who`` names the operator in the error message.
@@ -302,7 +302,7 @@ class DomainState(msgspec.Struct, frozen=True, array_like=True, dict=True):
         """Return the domain key with this id, or None."""
         return next((entry for entry in self.domain_keys if entry.id == key), None)
 
-    def list_sealing_keys_for_domain_key(self, key: DomainKeyId) -> tuple[SealingKeyRecord, ...]:
+    def list_recipients_of_domain_key(self, key: DomainKeyId) -> tuple[SealingKeyRecord, ...]:
         """Return every module public key that this domain key was ever encrypted to, including destroyed ones."""
         lifetimes = [(entry.added_version, entry.dropped_version) for entry in self.dropped if entry.id == key]
         lifetimes += [(entry.added_version, self.version + 1) for entry in self.domain_keys if entry.id == key]
@@ -318,7 +318,7 @@ class DomainState(msgspec.Struct, frozen=True, array_like=True, dict=True):
         return {operator.id: operator for operator in self.operators if permission in operator.permissions}
 
 
-def trim_state_fields(fields: list[Any]) -> None:
+def omit_attributes_if_empty(fields: list[Any]) -> None:
     """Remove the ``placement`` field from an encoded state if it is empty, because Keystead 0.1 has no such field."""
     if not any(fields[-1]):
         fields.pop()
@@ -333,7 +333,7 @@ def check_sealing_key(sealing: bytes, slot: RootSecretStorageKind) -> None:
 
 def derive_operator_id(public: OperatorPublicKey) -> OperatorId:
     """Return the id of the operator with this public key."""
-    return OperatorId(hash_with_label(Label.OPERATOR_ID, public.to_wire())[:ID_SIZE])
+    return OperatorId(hash_with_label(DomainSeparationLabel.OPERATOR_ID, public.to_wire())[:ID_SIZE])
 
 
 def compute_module_fingerprint(identity: IdentityPublicKey, sealing: bytes, slot: RootSecretStorageKind) -> str:
@@ -343,10 +343,10 @@ def compute_module_fingerprint(identity: IdentityPublicKey, sealing: bytes, slot
     """
     kind = bytes((slot,))
     return format_fingerprint(
-        hash_with_label(Label.MODULE_FINGERPRINT, identity.ed25519, identity.mldsa65, sealing, kind)
+        hash_with_label(DomainSeparationLabel.MODULE_FINGERPRINT, identity.ed25519, identity.mldsa65, sealing, kind)
     )
 
 
 def derive_module_id(identity: IdentityPublicKey) -> ModuleId:
     """Return the id of the module with these public keys."""
-    return ModuleId(hash_with_label(Label.MODULE_ID, identity.ed25519, identity.mldsa65)[:ID_SIZE])
+    return ModuleId(hash_with_label(DomainSeparationLabel.MODULE_ID, identity.ed25519, identity.mldsa65)[:ID_SIZE])

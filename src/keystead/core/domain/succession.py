@@ -24,14 +24,14 @@ from keystead.core.domain.domain_token import TokenBody
 from keystead.core.domain.quorum import check_rules, require_quorum
 from keystead.core.domain.state import DomainState, Operator, Permission
 from keystead.identifiers import OperatorId
-from keystead.primitives.labels import Label
+from keystead.primitives.labels import DomainSeparationLabel
 from keystead.primitives.openssh import verify_sshsig
 from keystead.primitives.signatures import verify
 
-C = TypeVar("C", change_request.AbandonToken, change_request.DiscardDamagedKeys)
+C = TypeVar("C", change_request.AbandonPendingDomainToken, change_request.DiscardDamagedKeys)
 
 
-class VerifiedNextToken(msgspec.Struct, frozen=True, kw_only=True):
+class VerifiedDomainToken(msgspec.Struct, frozen=True, kw_only=True):
     """A token that was verified against its predecessor. Only ``verify_next_domain_token`` creates it."""
 
     state: DomainState
@@ -76,7 +76,7 @@ def verify_request(
     # Stops the coordinator (T5) from holding back an approved request and using it much later.
     if now is not None and now > request.expires:
         raise errors.RequestExpired("the request has expired")
-    signers = verify_signers(predecessor, approved)
+    signers = verify_change_request_signatures(predecessor, approved)
     # Stops a minority of operators (T7). The current rules apply, not those that the request proposes.
     require_quorum(predecessor.rules.get_rule(request.kind), signers)
     return request
@@ -98,7 +98,9 @@ def verify_approved_change(
     return request.change
 
 
-def verify_signers(state: DomainState, approved: change_request.ApprovedRequest) -> frozenset[OperatorId]:
+def verify_change_request_signatures(
+    state: DomainState, approved: change_request.ApprovedRequest
+) -> frozenset[OperatorId]:
     """Verify the signatures of a request, and return the operators that signed it. Each counts once.
 
     A single invalid signature rejects the request. Raises RemovedOperator, UnknownOperator, NotPermitted,
@@ -107,7 +109,7 @@ def verify_signers(state: DomainState, approved: change_request.ApprovedRequest)
     signers: set[OperatorId] = set()
     for signature in approved.signatures:
         operator = _require_authorized_signer(state, OperatorId(signature.operator))
-        verify_sshsig(operator.public, change_request.SSHSIG_NAMESPACE, approved.request, signature.signature)
+        verify_sshsig(operator.public_key, change_request.SSHSIG_NAMESPACE, approved.request, signature.signature)
         signers.add(operator.id)
     return frozenset(signers)
 
@@ -126,9 +128,9 @@ def _require_authorized_signer(state: DomainState, signer: OperatorId) -> Operat
     return operator
 
 
-def verify_next_token(
+def verify_next_domain_token(
     predecessor: DomainState, predecessor_hash: bytes, encoded: bytes, now: int | None
-) -> VerifiedNextToken:
+) -> VerifiedDomainToken:
     """Verify that a domain token is a valid next version of the state ``predecessor``.
 
     ``now`` has the same meaning as in ``verify_request``. Raises FormatError, WrongDomain, WrongVersion,
@@ -151,12 +153,15 @@ def verify_next_token(
     if issuer is None:
         raise errors.NotAMember("the token was made by a module that is not a member")
     verify(
-        issuer.identity, Label.DOMAIN_TOKEN, domain_token.build_signed_content(token.body, token.mac), token.signature
+        issuer.identity,
+        DomainSeparationLabel.DOMAIN_TOKEN,
+        domain_token.build_signed_content(token.body, token.mac),
+        token.signature,
     )
     request = verify_request(predecessor, predecessor_hash, body.approved, now)
-    _check_state(predecessor, request, body)
+    _check_token_matches_request(predecessor, request, body)
     require_quorum_under_new_rules(proposed, request, body.approved)
-    return VerifiedNextToken(
+    return VerifiedDomainToken(
         state=proposed, body=body, hash=domain_token.hash_token(encoded), encoded=encoded, request=request
     )
 
@@ -168,13 +173,15 @@ def require_quorum_under_new_rules(
     signers = {OperatorId(signature.operator) for signature in approved.signatures}
     remaining_signers = signers & set(proposed.get_operators_with(Permission.GOVERN))
     if isinstance(
-        request.change, change_request.ChangeRules | change_request.AddOperator | change_request.RemoveOperator
+        request.change, change_request.ReplaceQuorumRules | change_request.AddOperator | change_request.RemoveOperator
     ):
         # The signers prove that the new rules can be satisfied, so the change cannot lock everyone out.
         require_quorum(proposed.rules.get_rule(request.kind), remaining_signers)
 
 
-def _check_state(predecessor: DomainState, request: change_request.ChangeRequest, body: TokenBody) -> None:
+def _check_token_matches_request(
+    predecessor: DomainState, request: change_request.ChangeRequest, body: TokenBody
+) -> None:
     commitments = {entry.id: entry.commitment for entry in body.state.domain_keys}
     # Stops the issuing module from adding a member, an operator or a rule that the quorum did not sign.
     if apply_request(predecessor, request, commitments) != body.state:

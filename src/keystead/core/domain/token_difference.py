@@ -11,14 +11,14 @@ import msgspec
 from keystead.core.domain import change_request, domain_token
 from keystead.core.domain.change_request import ApprovedRequest
 from keystead.core.domain.changes import derive_domain_key_id
-from keystead.core.domain.domain_token import DomainToken, MemberWrappedKey, SealedDomainKey, TokenBody
+from keystead.core.domain.domain_token import DomainToken, KeyWrappedForMember, SealedDomainKey, TokenBody
 from keystead.core.domain.state import DomainState
-from keystead.core.domain.succession import VerifiedNextToken, apply_request
+from keystead.core.domain.succession import VerifiedDomainToken, apply_request
 from keystead.core.encoding import Bytes16, Bytes32, DocumentCodec
 from keystead.errors import WrongPredecessor
 
-_DOCUMENT_PURPOSE_LABEL: Final = "keystead token difference"
-_ENCODED_PREFIX: Final = b"\x8a" + cbor2.dumps(_DOCUMENT_PURPOSE_LABEL)
+_DELTA_TYPE_NAME: Final = "keystead token difference"
+_TOKEN_DELTA_CBOR_PREFIX: Final = b"\x8a" + cbor2.dumps(_DELTA_TYPE_NAME)
 
 
 class TokenDelta(msgspec.Struct, frozen=True, array_like=True):
@@ -31,15 +31,15 @@ class TokenDelta(msgspec.Struct, frozen=True, array_like=True):
     commitment: bytes
     """Commitment to the domain key that is added; empty if there is none."""
     sealed_keys: tuple[SealedDomainKey, ...]
-    packages: tuple[MemberWrappedKey, ...]
+    packages: tuple[KeyWrappedForMember, ...]
     mac: bytes
     signature: bytes
 
 
-CODEC: Final[DocumentCodec[TokenDelta]] = DocumentCodec(TokenDelta, _DOCUMENT_PURPOSE_LABEL, 1)
+CODEC: Final[DocumentCodec[TokenDelta]] = DocumentCodec(TokenDelta, _DELTA_TYPE_NAME, 1)
 
 
-def encode_token_delta(successor: VerifiedNextToken) -> bytes:
+def encode_token_delta(successor: VerifiedDomainToken) -> bytes:
     """Encode a domain token as a delta from the previous token."""
     body, token = successor.body, domain_token.CODEC.decode(successor.encoded)
     added = next(
@@ -65,7 +65,7 @@ def rebuild_token(state: DomainState, state_hash: bytes, sent: bytes) -> bytes:
     Raises WrongPredecessor if the delta is based on a different state, and FormatError if it is malformed. Errors from
     ``apply_request`` propagate.
     """
-    if not sent.startswith(_ENCODED_PREFIX):
+    if not sent.startswith(_TOKEN_DELTA_CBOR_PREFIX):
         return sent
     difference = CODEC.decode(sent)
     if difference.predecessor != state_hash:

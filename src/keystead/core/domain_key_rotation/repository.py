@@ -54,7 +54,7 @@ class TotalDomainKeyUsage(msgspec.Struct, frozen=True):
     refusals: int = 0
 
 
-class RemainingKeysReader(Protocol):
+class KeysToRewrapReader(Protocol):
     """Finds the keys that depend on a domain key. Every method may raise RepositoryUnavailable."""
 
     async def list_keys_under_domain_key(self, domain_key: DomainKeyId, after: KeyId, limit: int) -> list[KeyToRewrap]:
@@ -106,7 +106,7 @@ class RotationRepository(Protocol):
         Lower counts than the stored ones are ignored.
         """
 
-    async def get_usage(self) -> Mapping[DomainKeyId, TotalDomainKeyUsage]:
+    async def get_usage_by_domain_key(self) -> Mapping[DomainKeyId, TotalDomainKeyUsage]:
         """Return the total usage of each domain key, over all modules and their restarts."""
 
     async def get_domain_key_added_time(self, domain_key: DomainKeyId) -> int:
@@ -115,5 +115,5 @@ class RotationRepository(Protocol):
     async def list_lagging_replicas(self) -> Sequence[str]:
         """Return the database replicas that lack changes made before this call, or are unreachable."""
 
-    async def list_backup_domain_keys(self, after: int) -> Sequence[frozenset[DomainKeyId]]:
+    async def list_domain_keys_needed_by_backups(self, after: int) -> Sequence[frozenset[DomainKeyId]]:
         """Return the domain keys that each finished backup depends on, for backups started after the time ``after``."""

@@ -162,13 +162,13 @@ def detect_rotation_event(rotation: Rotation, state: DomainState) -> RotationEve
     if rotation.stage is RotationStage.PLANNED and state.domain_keys[-1].id not in rotation.old:
         return RotationEvent.INSTALLED_EVERYWHERE
     if rotation.stage in {RotationStage.RESEALED, RotationStage.RETIRED}:
-        return _detect_event_after_rewrap(
+        return _detect_status_change_of_old_keys(
             rotation.stage, [entry.status is DomainKeyStatus.RETIRED for entry in remaining]
         )
     return None
 
 
-def _detect_event_after_rewrap(stage: RotationStage, retired: list[bool]) -> RotationEvent | None:
+def _detect_status_change_of_old_keys(stage: RotationStage, retired: list[bool]) -> RotationEvent | None:
     if not retired:
         return RotationEvent.OLD_KEYS_DROPPED
     if stage is RotationStage.RESEALED:

@@ -14,10 +14,10 @@ from keystead.core.audit.identity_events import IDENTITY_STORE_RESOURCE, Affecte
 from keystead.core.identities.managed_policies import ManagedPolicy
 from keystead.core.identities.principals import Identity
 from keystead.core.identities.session import format_iso_time
-from keystead.core.identities.splice import find_splice
+from keystead.core.identities.splice import diff_tuples
 from keystead.core.identities.store import IdentityStore
 
-AUDIT_DETAIL_KEY_FOR_CHANGES: Final = "change"
+CHANGE_FIELD_NAME: Final = "change"
 """The field in an audit event's details that says what happened to a resource."""
 AUDITED_FIELDS: Final[Mapping[type[Struct], Mapping[str, str]]] = MappingProxyType(
     {
@@ -60,8 +60,8 @@ def describe_differences(before: IdentityStore, after: IdentityStore) -> Affecte
     """Describe how two versions of the identity store differ. The result contains only names, ids and times."""
     store_details = _describe_change(before, after) | _describe_revocations(before, after)
     details: dict[str, Mapping[str, str]] = {IDENTITY_STORE_RESOURCE: store_details} if store_details else {}
-    identities = find_splice(before.identities, after.identities)
-    policies = find_splice(before.policies, after.policies)
+    identities = diff_tuples(before.identities, after.identities)
+    policies = diff_tuples(before.policies, after.policies)
     details |= _describe_entries(_index_by_unique_id(identities.removed), _index_by_unique_id(identities.added))
     details |= _describe_entries(_index_by_unique_id(policies.removed), _index_by_unique_id(policies.added))
     return details
@@ -89,7 +89,7 @@ def _describe_entries(before: Mapping[str, T], after: Mapping[str, T]) -> Iterat
     for unique_id in {**before, **after}:
         old, new = before.get(unique_id), after.get(unique_id)
         if new is None and old is not None:
-            yield old.arn, {AUDIT_DETAIL_KEY_FOR_CHANGES: _DELETED_LABEL}
+            yield old.arn, {CHANGE_FIELD_NAME: _DELETED_LABEL}
         elif new is not None and new != old:
             former_arn = {} if old is None or old.arn == new.arn else {"formerArn": old.arn}
             yield new.arn, _describe_change(old, new) | former_arn
@@ -97,9 +97,9 @@ def _describe_entries(before: Mapping[str, T], after: Mapping[str, T]) -> Iterat
 
 def _describe_change(before: _AuditedValue | None, after: _AuditedValue) -> dict[str, str]:
     changed = _CREATED_LABEL if before is None else _list_changed_fields(before, after)
-    details = {AUDIT_DETAIL_KEY_FOR_CHANGES: changed} if changed else {}
-    old_collections = _get_collections(before)
-    for name, items in _get_collections(after).items():
+    details = {CHANGE_FIELD_NAME: changed} if changed else {}
+    old_collections = _get_multivalued_fields(before)
+    for name, items in _get_multivalued_fields(after).items():
         item_changes = ", ".join(_describe_item_changes(old_collections.get(name, {}), items))
         details |= {name: item_changes} if item_changes else {}
     return details
@@ -111,7 +111,7 @@ def _list_changed_fields(before: Struct, after: Struct) -> str:
     return ", ".join([audit_name for name, audit_name in AUDITED_FIELDS[type(after)].items() if old[name] != new[name]])
 
 
-def _get_collections(entry: _AuditedValue | None) -> _Collections:
+def _get_multivalued_fields(entry: _AuditedValue | None) -> _Collections:
     """Return the fields that hold several items, such as a user's access keys or the identity store's issuers.
 
     Each field is returned as a dictionary whose keys are the names or ids of the items.

@@ -9,7 +9,7 @@ from keystead.core.identities.history import FieldPath, History, add_version
 from keystead.core.identities.issuers import Issuer
 from keystead.core.identities.managed_policies import ManagedPolicy
 from keystead.core.identities.principals import Identity
-from keystead.core.identities.splice import find_splice
+from keystead.core.identities.splice import diff_tuples
 from keystead.core.identities.store import IdentityStore
 from keystead.identifiers import OperatorId
 
@@ -51,7 +51,7 @@ def split_entry(entry: Entry) -> Fields:
     return {(name, ""): value for name, value in plain_fields.items()} | items
 
 
-def assemble_entry(template: Entry, fields: Fields) -> Entry:
+def build_entry_from_fields(template: Entry, fields: Fields) -> Entry:
     """Return an entry of the same type as ``template`` with these fields; the inverse of ``split_entry``."""
 
     def collect(collection: str) -> dict[str, Any]:
@@ -83,8 +83,8 @@ def record_change_in_history(
 
     The history is copied from the old version (``before``), and gets one more item that lists the changed fields.
     """
-    identities = find_splice(before.identities, after.identities)
-    policies = find_splice(before.policies, after.policies)
+    identities = diff_tuples(before.identities, after.identities)
+    policies = diff_tuples(before.policies, after.policies)
     changed = _find_changed_fields(
         index_entries(replace(before, identities=identities.removed, policies=policies.removed)),
         index_entries(replace(after, identities=identities.added, policies=policies.added)),

@@ -9,26 +9,26 @@ from typing import Final
 
 from keystead.core.metrics import Sample
 
-FETCH_FAILURE_SAMPLE_NAME: Final = "issuer_fetch_failure"
-SKIPPED_KEY_SAMPLE_NAME: Final = "issuer_key_skipped"
-ISSUER_WITHOUT_FETCHER_SAMPLE_NAME: Final = "issuer_without_fetcher"
+DOWNLOAD_FAILED_METRIC_NAME: Final = "issuer_fetch_failure"
+UNUSABLE_KEY_METRIC_NAME: Final = "issuer_key_skipped"
+CANNOT_DOWNLOAD_METRIC_NAME: Final = "issuer_without_fetcher"
 """Reports an issuer whose keys this host cannot download, because it runs no fetcher."""
-NO_FETCHER_SAMPLE: Final = Sample("no_fetcher", (), 1.0)
-_MAX_TEXT_CHARACTERS: Final = 600
+DOWNLOADS_DISABLED_METRIC_SAMPLE: Final = Sample("no_fetcher", (), 1.0)
+_MAX_METRIC_LABEL_CHARACTERS: Final = 600
 _MAX_SKIPPED_KEYS_LISTED: Final = 10
 
 
-def build_sample(kind: str, url: str, *texts: str) -> Sample:
+def build_issuer_status_metric(kind: str, url: str, *texts: str) -> Sample:
     """Return a status report about the issuer with this URL, in the form of a metric sample."""
-    return Sample(kind, (url, *[text[:_MAX_TEXT_CHARACTERS] for text in texts]), 1.0)
+    return Sample(kind, (url, *[text[:_MAX_METRIC_LABEL_CHARACTERS] for text in texts]), 1.0)
 
 
-def build_skipped_key_samples(url: str, descriptions: Sequence[str]) -> list[Sample]:
+def build_metrics_for_unusable_keys(url: str, descriptions: Sequence[str]) -> list[Sample]:
     """Return a report for each of the first few unusable keys of an issuer, and one that counts the rest."""
     texts = list(descriptions[:_MAX_SKIPPED_KEYS_LISTED])
     if others := len(descriptions) - len(texts):
         texts.append(f"{others} more of its keys")
-    return [build_sample(SKIPPED_KEY_SAMPLE_NAME, url, text) for text in texts]
+    return [build_issuer_status_metric(UNUSABLE_KEY_METRIC_NAME, url, text) for text in texts]
 
 
 def list_failures(samples: Iterable[Sample]) -> dict[str, str]:
@@ -36,10 +36,10 @@ def list_failures(samples: Iterable[Sample]) -> dict[str, str]:
     failures = {}
     for sample in samples:
         match sample.labels:
-            case (url, cause) if sample.metric == FETCH_FAILURE_SAMPLE_NAME:
+            case (url, cause) if sample.metric == DOWNLOAD_FAILED_METRIC_NAME:
                 failures[url] = cause
-            case (url,) if sample.metric == ISSUER_WITHOUT_FETCHER_SAMPLE_NAME:
-                failures[url] = describe_missing_fetcher(url)
+            case (url,) if sample.metric == CANNOT_DOWNLOAD_METRIC_NAME:
+                failures[url] = explain_how_to_supply_issuer_keys(url)
     return failures
 
 
@@ -48,11 +48,11 @@ def list_skipped_keys(samples: Iterable[Sample], url: str) -> list[str]:
     return [
         sample.labels[-1]
         for sample in samples
-        if sample.metric == SKIPPED_KEY_SAMPLE_NAME and sample.labels[:1] == (url,)
+        if sample.metric == UNUSABLE_KEY_METRIC_NAME and sample.labels[:1] == (url,)
     ]
 
 
-def describe_missing_fetcher(url: str) -> str:
+def explain_how_to_supply_issuer_keys(url: str) -> str:
     """Return the advice for a host that runs no fetcher, the service that downloads issuers' public keys.
 
     The advice tells the operator how else to supply the keys of the issuer at ``url``.

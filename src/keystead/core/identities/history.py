@@ -64,15 +64,15 @@ def join_histories(first: History, second: History) -> History:
     return _compact([version for version in listed if version.time > compacted.get(version.writer, -1)], compacted)
 
 
-def includes_history(history: History, other: History) -> bool:
+def contains_all_versions(history: History, other: History) -> bool:
     """Whether ``history`` has every version of ``other``."""
-    return not _find_missing_versions(other, history) and not _lacks_compacted_version(other, history)
+    return not _find_missing_versions(other, history) and not _target_lacks_pruned_version(other, history)
 
 
 def find_fields_changed_since_fork(history: History, other: History) -> ChangedFields:
     """Return the fields changed by versions that are in ``history`` but not in ``other``."""
     paths = frozenset([path for version in _find_missing_versions(history, other) for path in version.changed])
-    return ChangedFields(paths, _lacks_compacted_version(history, other))
+    return ChangedFields(paths, _target_lacks_pruned_version(history, other))
 
 
 def _find_missing_versions(source: History, target: History) -> list[Version]:
@@ -84,7 +84,7 @@ def _find_missing_versions(source: History, target: History) -> list[Version]:
     ]
 
 
-def _lacks_compacted_version(source: History, target: History) -> bool:
+def _target_lacks_pruned_version(source: History, target: History) -> bool:
     """Whether ``target`` lacks a version that ``source`` has pruned from its list to limit the size."""
     listed, compacted = {(version.writer, version.time) for version in target.versions}, dict(target.compacted)
     return any((writer, time) not in listed and time > compacted.get(writer, -1) for writer, time in source.compacted)

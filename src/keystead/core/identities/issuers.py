@@ -17,13 +17,13 @@ from msgspec.structs import replace
 from keystead.core.policy.condition_keys import fold_case
 from keystead.errors import ForbiddenError, FormatError, NotFoundError, UsageError
 from keystead.identifiers import PARTITION
-from keystead.primitives.web_keys import load_web_key
+from keystead.primitives.web_keys import load_json_web_key
 
 MAX_ISSUERS: Final = 100
 MAX_ISSUER_KEYS: Final = 100
 """The same limit as in AWS IAM."""
 MAX_AUDIENCES: Final = 100
-_MAX_VALUE_CHARACTERS: Final = 255
+_MAX_IDENTIFIER_CHARACTERS: Final = 255
 """Limit for an issuer's URL, for each audience and for each key id."""
 ISSUER_NAME_PATTERN: Final = re.compile(r"[A-Za-z0-9.-]{1,200}(?::[0-9]{1,5})?(?:/[A-Za-z0-9._~/-]{0,255})?")
 """An issuer's name is normally its URL without ``https://``."""
@@ -34,7 +34,7 @@ _CLAIM_NAME_PATTERN: Final = re.compile(r"[!-~]{1,128}")
 _SIGNATURE_KEY_USES: Final = ("sig", "jwt-svid")
 """Values of a key's ``use``. The second is SPIFFE's."""
 _MAX_MEMBERSHIP_CLAIMS: Final = 10
-_CLAIMS_UNSUITABLE_FOR_MEMBERSHIP: Final = frozenset(
+_CLAIMS_NOT_PROVING_ORGANIZATION: Final = frozenset(
     (
         *("aud", "azp", "client_id", "email_verified", "iss", "typ", "ver"),  # strangers' tokens have the same values
         *("nonce", "scope", "scp"),  # the client chooses them
@@ -118,11 +118,11 @@ def _reject_duplicate_members(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
     return members
 
 
-def _reject_constant(name: str) -> None:
+def _reject_nan_and_infinity(name: str) -> None:
     raise ValueError(name)
 
 
-_decoder: Final = json.JSONDecoder(object_pairs_hook=_reject_duplicate_members, parse_constant=_reject_constant)
+_decoder: Final = json.JSONDecoder(object_pairs_hook=_reject_duplicate_members, parse_constant=_reject_nan_and_infinity)
 
 
 def parse_key_set(content: bytes, report_skipped: Callable[[str], object] = lambda _: None) -> tuple[IssuerKey, ...]:
@@ -157,15 +157,17 @@ def parse_key_set(content: bytes, report_skipped: Callable[[str], object] = lamb
 def _parse_key(members: dict[str, Any]) -> list[IssuerKey]:
     key_id = members.get("kid", "")
     if not _is_valid_key_id(key_id):
-        raise FormatError(f"the id of a key must be a string of up to {_MAX_VALUE_CHARACTERS} printable characters")
+        raise FormatError(
+            f"the id of a key must be a string of up to {_MAX_IDENTIFIER_CHARACTERS} printable characters"
+        )
     if members.get("use", "sig") not in _SIGNATURE_KEY_USES:
         raise FormatError("its use member says that it is not for signing tokens")
-    algorithms, public = load_web_key(members)
+    algorithms, public = load_json_web_key(members)
     return [IssuerKey(key_id, algorithm, public) for algorithm in algorithms]
 
 
 def _is_valid_key_id(key_id: object) -> bool:
-    return isinstance(key_id, str) and len(key_id) <= _MAX_VALUE_CHARACTERS and key_id.isprintable()
+    return isinstance(key_id, str) and len(key_id) <= _MAX_IDENTIFIER_CHARACTERS and key_id.isprintable()
 
 
 def normalize_claim_path(path: str) -> str:
@@ -192,10 +194,10 @@ def check_issuer(issuer: Issuer) -> None:
             f"an issuer needs 1 to {MAX_AUDIENCES} audiences, so that tokens meant for other services are rejected",
             "specify each with --audience",
         )
-    if any(not 0 < len(text) <= _MAX_VALUE_CHARACTERS or not text.isprintable() for text in texts):
+    if any(not 0 < len(text) <= _MAX_IDENTIFIER_CHARACTERS or not text.isprintable() for text in texts):
         raise UsageError(
             "the issuer's URL or one of its audiences is empty, too long or not printable",
-            f"use 1 to {_MAX_VALUE_CHARACTERS} printable characters",
+            f"use 1 to {_MAX_IDENTIFIER_CHARACTERS} printable characters",
         )
     if issuer.is_fetched and not issuer.url.startswith(_HTTPS_PREFIX):
         raise UsageError(
@@ -218,7 +220,7 @@ def _check_membership_claim(claim: str, url: str) -> None:
             f"{url} also issues tokens to other organizations, which can put any value in the claim {claim}",
             f"use --membership-claim {tenant_claims[0]}, and test {claim} as a further condition in trust policies",
         )
-    if fold_case(claim) in _CLAIMS_UNSUITABLE_FOR_MEMBERSHIP:
+    if fold_case(claim) in _CLAIMS_NOT_PROVING_ORGANIZATION:
         raise UsageError(
             f"the claim {claim} does not prove that a token's subject belongs to your organization",
             "specify a claim that only the provider's administrators control, such as groups",
@@ -235,7 +237,7 @@ def put_issuer(issuers: Issuers, issuer: Issuer) -> Issuers:
     if len(others) >= MAX_ISSUERS:
         raise ForbiddenError(f"there are {MAX_ISSUERS} issuers already", "remove one: keystead principal issuer remove")
     for known in others:
-        if known.url == issuer.url and _has_shared_key(known, issuer):
+        if known.url == issuer.url and _have_public_key_in_common(known, issuer):
             raise ForbiddenError(
                 f"the registered issuer {known.name} has the same keys and the same URL",
                 f"refer to {known.name} in trust policies instead, or remove that issuer first",
@@ -248,7 +250,7 @@ def put_issuer(issuers: Issuers, issuer: Issuer) -> Issuers:
     return _sort_by_name([*others, issuer])
 
 
-def _has_shared_key(first: Issuer, second: Issuer) -> bool:
+def _have_public_key_in_common(first: Issuer, second: Issuer) -> bool:
     """Whether two issuers with the same URL share a key. Key ids are ignored, because tokens may omit them."""
     shared = {key.public for key in first.keys} & {key.public for key in second.keys}
     return bool(shared) or (first.is_fetched and second.is_fetched)

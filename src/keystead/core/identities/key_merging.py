@@ -6,8 +6,8 @@ from typing import Final
 from msgspec.structs import replace
 
 from keystead.core.identities.store import SealingKey, SealingKeys
-from keystead.primitives.labels import Label
-from keystead.primitives.sealing import derive
+from keystead.primitives.labels import DomainSeparationLabel
+from keystead.primitives.sealing import derive_key_material
 
 _MERGED_KEY_BYTES: Final = 32
 
@@ -15,7 +15,7 @@ _MERGED_KEY_BYTES: Final = 32
 def derive_merged_key(first: bytes, second: bytes) -> bytearray:
     """Derive a key from two others. All hosts get the same result, and it cannot be computed from only one key."""
     merged = bytearray(_MERGED_KEY_BYTES)
-    derive(b"".join(sorted((first, second))), Label.MERGED_KEY, b"", merged)
+    derive_key_material(b"".join(sorted((first, second))), DomainSeparationLabel.MERGED_KEY, b"", merged)
     return merged
 
 
@@ -26,7 +26,7 @@ def merge_record_encryption_keys(first: SealingKeys, second: SealingKeys) -> Sea
     stores. No key is dropped, because a record may be encrypted under any of them.
     """
     keys = _merge_key_lists(first, second)
-    if not first or not second or _contains_newest_key_of(first, second) or _contains_newest_key_of(second, first):
+    if not first or not second or _is_key_list_up_to_date(first, second) or _is_key_list_up_to_date(second, first):
         return keys
     newest = _derive_newest_key(first[0], second[0])
     return (newest, *[replace(key, retired_at=key.retired_at or newest.created_at or 1) for key in keys])
@@ -40,13 +40,13 @@ def merge_session_keys(first: SealingKeys, second: SealingKeys) -> SealingKeys:
     """
     shared = _collect_ids(first) & _collect_ids(second)
     keys = _merge_key_lists(first, second)
-    if _contains_newest_key_of(first, second) or _contains_newest_key_of(second, first):
+    if _is_key_list_up_to_date(first, second) or _is_key_list_up_to_date(second, first):
         last_shared = min(first[0].generation, second[0].generation)
         return tuple([key for key in keys if key.generation > last_shared or (key.generation, key.secret) in shared])
     return (_derive_newest_key(first[0], second[0]), *[key for key in keys if (key.generation, key.secret) in shared])
 
 
-def _contains_newest_key_of(keys: SealingKeys, other: SealingKeys) -> bool:
+def _is_key_list_up_to_date(keys: SealingKeys, other: SealingKeys) -> bool:
     """Whether the list ``keys`` is at least as recent as the list ``other``, that is, contains its newest key."""
     return (other[0].generation, other[0].secret) in _collect_ids(keys)
 

@@ -8,7 +8,7 @@ import msgspec
 from keystead.core.encoding import StrictCodec
 from keystead.core.identities.session import StsSession
 
-LAST_USED_FORMAT_LEVEL: Final = 4
+MIN_FORMAT_LEVEL_FOR_USAGE_TIMES: Final = 4
 """The format level from which last uses are stored."""
 LAST_USED_RESOLUTION_MS: Final = 3_600_000
 """A new use is recorded only if the previous one is at least this old."""
@@ -31,17 +31,17 @@ _StoredLastUses: TypeAlias = tuple[Literal[1], dict[_Name, LastUse]]
 _CODEC: Final[StrictCodec[_StoredLastUses]] = StrictCodec(_StoredLastUses, "last uses of access keys")
 
 
-def encode_last_uses(uses: LastUses) -> bytes:
+def encode_last_used_times(uses: LastUses) -> bytes:
     """Encode the last-used times of access keys and roles for storage."""
     return _CODEC.encode((1, dict(sorted(uses.items()))))
 
 
-def decode_last_uses(content: bytes) -> LastUses:
+def decode_last_used_times(content: bytes) -> LastUses:
     """Decode the stored last-used times of access keys and roles; raises FormatError."""
     return _CODEC.decode(content)[1]
 
 
-def merge_last_uses(first: LastUses, second: LastUses, existing: Container[str]) -> dict[str, LastUse]:
+def merge_last_used_times(first: LastUses, second: LastUses, existing: Container[str]) -> dict[str, LastUse]:
     """Merge two sets of last-used times, keeping the later one for each access key and role that still exists."""
     merged = {name: use for name, use in first.items() if name in existing}
     for name, use in second.items():

@@ -11,12 +11,12 @@ from typing import Any, Final, NamedTuple
 import msgspec
 from msgspec.structs import astuple, replace
 
-from keystead.core.identities.entry_fields import Entry, Fields, assemble_entry, index_entries, split_entry
+from keystead.core.identities.entry_fields import Entry, Fields, build_entry_from_fields, index_entries, split_entry
 from keystead.core.identities.history import (
     ChangedFields,
     History,
+    contains_all_versions,
     find_fields_changed_since_fork,
-    includes_history,
     join_histories,
 )
 from keystead.core.identities.issuers import Issuer
@@ -30,11 +30,11 @@ from keystead.core.identities.store import IdentityStore
 _ISSUER_TRUST_FIELDS: Final = frozenset({"url", "subject", "is_fetched"})
 """Issuer fields that determine which tokens are accepted, and whose values cannot be ranked by restrictiveness."""
 _MAX_POLICY_NAME_CHARACTERS: Final = 128
-_NO_EFFECT_POLICY: Final = '{"Statement":{"Effect":"Deny","NotAction":"*","Resource":"*"}}'
+_NO_OP_POLICY: Final = '{"Statement":{"Effect":"Deny","NotAction":"*","Resource":"*"}}'
 """A policy that neither allows nor denies anything."""
 
 
-class SyncAction(Enum):
+class StoreReconciliationAction(Enum):
     """The action to take on receiving another version of the identity store."""
 
     KEEP = auto()
@@ -54,12 +54,12 @@ class MergeResult(NamedTuple):
 
 def choose_reconciliation(
     own: IdentityStore, own_generation: int, other: IdentityStore, other_generation: int
-) -> SyncAction:
+) -> StoreReconciliationAction:
     """Decide whether to keep this host's identity store, adopt the other one, or merge both."""
     if own.history is not None and other.history is not None:
         has_other, is_in_other = (
-            includes_history(own.history, other.history),
-            includes_history(other.history, own.history),
+            contains_all_versions(own.history, other.history),
+            contains_all_versions(other.history, own.history),
         )
     else:
         # If a copy has no history, only the version numbers can be compared. A history is never removed, so a copy with
@@ -67,10 +67,10 @@ def choose_reconciliation(
         has_other = other.history is None and (own_generation > other_generation or own == other)
         is_in_other = own.history is None and (other_generation > own_generation or own == other)
     if is_in_other and other_generation > own_generation:
-        return SyncAction.ADOPT
+        return StoreReconciliationAction.ADOPT
     if has_other and own_generation > other_generation:
-        return SyncAction.KEEP
-    return SyncAction.EITHER if has_other and is_in_other else SyncAction.MERGE
+        return StoreReconciliationAction.KEEP
+    return StoreReconciliationAction.EITHER if has_other and is_in_other else StoreReconciliationAction.MERGE
 
 
 def merge_stores(first: IdentityStore, second: IdentityStore) -> MergeResult:
@@ -218,7 +218,7 @@ class _EntryMerger:
                 merged[field] = split_entry(_intersect_managed_policies(first, second))[field]
             else:
                 merged[field] = self._choose_restrictive_value(field, first_value, second_value)
-        return assemble_entry(first, {field: value for field, value in merged.items() if value is not None})
+        return build_entry_from_fields(first, {field: value for field, value in merged.items() if value is not None})
 
     def _choose_restrictive_value(self, field: tuple[str, str], first: Any, second: Any) -> object:  # noqa: ANN401, C901, PLR0911 - by field
         """Return the more restrictive combination of two different values; None stands for an absent item."""
@@ -248,11 +248,7 @@ def _intersect_managed_policies(first: ManagedPolicy, second: ManagedPolicy) -> 
     """Return ``first`` with a single new version that allows only what both default versions allow."""
     number = max(first.newest, second.newest) + 1
     created = max(version.created for version in (*first.versions, *second.versions))
-    text = (
-        first.text
-        if first.text == second.text
-        else intersect_policies([first.text], [second.text]) or _NO_EFFECT_POLICY
-    )
+    text = first.text if first.text == second.text else intersect_policies([first.text], [second.text]) or _NO_OP_POLICY
     return replace(first, versions=(PolicyVersion(number, text, created),), default=number, newest=number)
 
 

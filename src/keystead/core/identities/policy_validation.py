@@ -9,7 +9,7 @@ from typing import Final
 from msgspec import json
 from msgspec.structs import replace
 
-from keystead.core.objects.policy_validation import find_impossible_arns
+from keystead.core.objects.policy_validation import find_arns_that_never_match
 from keystead.core.policy.document import PolicyDocument, PolicyKind, Statement, check_statements, parse_policy
 from keystead.core.policy.malformed import build_invalid_value_error, build_malformed_policy_error, quote_value
 from keystead.identifiers import PARTITION
@@ -82,7 +82,7 @@ def _require_valid_resources(document: PolicyDocument) -> None:
     """
 
     def check(statement: Statement) -> None:
-        for arn in find_impossible_arns(replace(document, statements=(statement,))):
+        for arn in find_arns_that_never_match(replace(document, statements=(statement,))):
             raise build_malformed_policy_error(
                 f"No resource has the ARN {quote_value(arn)}. A bucket or object ARN must have no region and no "
                 "account, and an IAM ARN must have no region."

@@ -11,7 +11,7 @@ import msgspec
 from msgspec.structs import replace
 
 from keystead.core.encoding import Milliseconds
-from keystead.core.identities.splice import SequenceSplice
+from keystead.core.identities.splice import TupleDiff
 from keystead.core.policy.condition_keys import fold_case
 from keystead.core.policy.principals import build_principal, is_role_arn
 from keystead.errors import ForbiddenError, FormatError, NotFoundError, UsageError
@@ -301,19 +301,19 @@ class PrincipalNameIndex:
 
     def __init__(self, identities: Identities) -> None:
         """Index these identities."""
-        everything = SequenceSplice(0, (), identities)
-        self._names = everything.apply_to_dict({}, _list_names)
-        self._prefixes = everything.apply_to_dict({}, _list_session_prefixes)
+        everything = TupleDiff(0, (), identities)
+        self._names = everything.apply_to_dict({}, _index_by_arn_and_unique_id)
+        self._prefixes = everything.apply_to_dict({}, _index_by_role_session_prefix)
         """Role sessions are not stored, so their ARNs and ids are matched by these prefixes, which identify the role.
         """
-        self._accounts = everything.apply_to_totals({}, _get_account_count_increment)
+        self._accounts = everything.apply_to_counters({}, _count_identity_in_account)
 
-    def apply_change(self, changed: SequenceSplice[Identity]) -> "PrincipalNameIndex":
+    def apply_change(self, changed: TupleDiff[Identity]) -> "PrincipalNameIndex":
         """Return this index of principal names, updated for a change to the identities."""
         names = PrincipalNameIndex(())
-        names._names = changed.apply_to_dict(self._names, _list_names)
-        names._prefixes = changed.apply_to_dict(self._prefixes, _list_session_prefixes)
-        names._accounts = changed.apply_to_totals(self._accounts, _get_account_count_increment)
+        names._names = changed.apply_to_dict(self._names, _index_by_arn_and_unique_id)
+        names._prefixes = changed.apply_to_dict(self._prefixes, _index_by_role_session_prefix)
+        names._accounts = changed.apply_to_counters(self._accounts, _count_identity_in_account)
         return names
 
     def find_existing(self, names: Iterable[str]) -> dict[str, str]:
@@ -335,16 +335,16 @@ class PrincipalNameIndex:
         return prefixes and (prefixes[0] + session, prefixes[1] + session)
 
 
-def _list_names(identity: Identity) -> list[tuple[str, _ArnAndUniqueId]]:
+def _index_by_arn_and_unique_id(identity: Identity) -> list[tuple[str, _ArnAndUniqueId]]:
     pair = identity.arn, identity.unique_id
     return [] if identity.kind == "root" else [(name, pair) for name in pair]
 
 
-def _list_session_prefixes(identity: Identity) -> list[tuple[str, _ArnAndUniqueId]]:
+def _index_by_role_session_prefix(identity: Identity) -> list[tuple[str, _ArnAndUniqueId]]:
     account, kind, name = identity.name
     pair = f"{_STS_ARN_PREFIX}{account}:assumed-role/{name}/", f"{identity.unique_id}:"
     return [(prefix, pair) for prefix in pair] if kind == "role" else []
 
 
-def _get_account_count_increment(identity: Identity) -> tuple[str, int]:
+def _count_identity_in_account(identity: Identity) -> tuple[str, int]:
     return identity.account, 1

@@ -39,9 +39,9 @@ BURST_SECONDS: Final[Mapping[str, float]] = MappingProxyType(
     }
 )
 """How many seconds of unused quota can accumulate. Tools such as Terraform send requests in bursts."""
-RESPONSE_BYTES_PER_QUOTA_UNIT: Final = 8_192
+RESPONSE_BYTES_PER_EXTRA_REQUEST: Final = 8_192
 """A large response counts as one additional request for each multiple of this size."""
-STORE_BYTES_PER_QUOTA_UNIT: Final = 384 * 1024
+REWRITTEN_BYTES_PER_EXTRA_REQUEST: Final = 384 * 1024
 """A change counts as one additional request for each multiple of this size in the identity store, because every change
 rewrites the whole store.
 """
@@ -92,7 +92,7 @@ class RequestLimiter:
         return int(_NANOSECONDS_PER_SECOND / self._rates.get(quota, inf))
 
 
-class QuotaCharge:
+class RequestQuotaMeter:
     """Charges one request to its quota exactly once, even if the service retries it."""
 
     def __init__(self, limiter: RequestLimiter) -> None:
@@ -100,7 +100,7 @@ class QuotaCharge:
         self._limiter = limiter
         self._counted: tuple[str, Hashable] | None = None
 
-    def admit(self, service: str, account: str, *, mutates: bool, is_root: bool, store_bytes: int = 0) -> None:
+    def count_request(self, service: str, account: str, *, mutates: bool, is_root: bool, store_bytes: int = 0) -> None:
         """Count the request against the account's rate quota, unless it has been counted already.
 
         Raises ServiceError with the code Throttling if the quota is used up. A change rewrites the whole identity
@@ -112,9 +112,9 @@ class QuotaCharge:
             # account's quota.
             self._limiter.admit(quota, (account, is_root))
             self._counted = quota, (account, is_root)
-            self._limiter.charge(*self._counted, store_bytes // STORE_BYTES_PER_QUOTA_UNIT)
+            self._limiter.charge(*self._counted, store_bytes // REWRITTEN_BYTES_PER_EXTRA_REQUEST)
 
-    def charge_response(self, size: int) -> None:
+    def count_response_bytes(self, size: int) -> None:
         """Count a large response as several requests against the rate quota."""
         if self._counted is not None:
-            self._limiter.charge(*self._counted, size // RESPONSE_BYTES_PER_QUOTA_UNIT)
+            self._limiter.charge(*self._counted, size // RESPONSE_BYTES_PER_EXTRA_REQUEST)

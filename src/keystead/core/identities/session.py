@@ -10,7 +10,7 @@ from keystead.core.encoding import StrictCodec, build_default_omitting_encoder
 from keystead.core.identities.principals import AccessKey, Identity, check_tags
 from keystead.core.policy.condition_keys import fold_case
 from keystead.core.policy.principals import build_principal
-from keystead.core.protocols.proof import SESSION_ORIGIN_CONTEXT_KEY, IdentityPolicyClaims
+from keystead.core.protocols.proof import ORIGINAL_CALLER_CONTEXT_KEY, IdentityPolicyClaims
 from keystead.errors import FormatError, UsageError
 from keystead.identifiers import PARTITION, PrincipalArn
 
@@ -25,7 +25,7 @@ MAX_CHAINED_SESSION_SECONDS: Final = 3_600
 """Limit for a session that was obtained with a role session, as in AWS STS."""
 _ROLE_ID_PREFIX: Final = "AROA"
 _SESSION_KEY_PREFIX: Final = "ASIA"
-_MAX_TIME_MS: Final = 253_402_300_799_000
+_MAX_TIMESTAMP_MS: Final = 253_402_300_799_000
 """The end of the year 9999, the last time that can be formatted."""
 
 
@@ -86,7 +86,7 @@ class StsSession(msgspec.Struct, frozen=True, array_like=True, kw_only=True):
         return (self.origin, issuer + separator, self.unique_id, self.key.id, *self.chain)
 
     @property
-    def packed_bytes(self) -> int:
+    def policies_and_tags_size(self) -> int:
         """The size that counts against ``MAX_POLICIES_AND_TAGS_BYTES``."""
         later_principals = self.chain[1:]  # the first entry is always present and is not counted
         texts = (*self.policies, *self.tags.keys(), *self.tags.values(), *self.transitive, *later_principals)
@@ -96,12 +96,12 @@ class StsSession(msgspec.Struct, frozen=True, array_like=True, kw_only=True):
     def max_duration_seconds(self) -> int:
         """The maximum session duration, limited by the remaining lifetime of the role chain."""
         return min(
-            self.chaining_limit_seconds,
+            self.max_seconds_under_role_chaining,
             (self.chain_started_at + MAX_ROLE_CHAIN_LIFETIME_SECONDS * 1000 - self.issued) // 1000,
         )
 
     @property
-    def chaining_limit_seconds(self) -> int:
+    def max_seconds_under_role_chaining(self) -> int:
         """The maximum session duration: one hour if a role session assumed this role, otherwise 12 hours.
 
         Unlike ``max_duration_seconds``, this ignores how much of the role chain's lifetime is left.
@@ -135,7 +135,7 @@ def check_session(session: StsSession, identity: Identity) -> None:
             raise UsageError(f"{identity.arn} is not a role", "leave out --name, --policy and --tag")
         return
     check_tags(session.tags)
-    if session.packed_bytes > MAX_POLICIES_AND_TAGS_BYTES:
+    if session.policies_and_tags_size > MAX_POLICIES_AND_TAGS_BYTES:
         raise UsageError(
             "the session's policies and tags are too long",
             f"shorten them to at most {MAX_POLICIES_AND_TAGS_BYTES} bytes in total",
@@ -174,7 +174,7 @@ def _is_consistent(session: StsSession) -> bool:
     return (
         # If the chain's start were in the future, its 12-hour limit and every revocation (``end-sessions``) would miss
         # it.
-        0 <= session.chain_started_at <= session.issued <= session.expires <= _MAX_TIME_MS
+        0 <= session.chain_started_at <= session.issued <= session.expires <= _MAX_TIMESTAMP_MS
         and session.key.id.startswith(_SESSION_KEY_PREFIX)
         and session.tags.keys() >= set(session.transitive)
     )
@@ -203,7 +203,7 @@ def format_principal_arn(identity: Identity, session: StsSession | None) -> Prin
     return PrincipalArn(f"arn:{PARTITION}:sts::{identity.account}:assumed-role/{name}/{session.name}")
 
 
-def build_identity_policy_claims(identity: Identity, session: StsSession | None) -> IdentityPolicyClaims | None:
+def collect_caller_id_and_policies(identity: Identity, session: StsSession | None) -> IdentityPolicyClaims | None:
     """Return the caller's unique id, role and policies, to send to a security module; None for a root user."""
     if identity.kind == "root":
         return None
@@ -227,9 +227,9 @@ def build_credential_conditions(identity: Identity, session: StsSession | None) 
             conditions["aws:sourceidentity"] = session.source_identity
         # The caller chooses the name of a session, so the audit trail also needs a verified identity.
         if "|" in session.origin:
-            conditions[SESSION_ORIGIN_CONTEXT_KEY] = session.origin
+            conditions[ORIGINAL_CALLER_CONTEXT_KEY] = session.origin
         elif session.chain:
-            conditions[SESSION_ORIGIN_CONTEXT_KEY] = session.chain[0]
+            conditions[ORIGINAL_CALLER_CONTEXT_KEY] = session.chain[0]
     return conditions
 
 

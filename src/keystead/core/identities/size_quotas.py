@@ -14,7 +14,7 @@ from keystead.core.identities.store_index import StoreIndex
 from keystead.errors import ServiceError
 from keystead.identifiers import AccountId
 
-MAX_ACCOUNT_BYTES: Final = 4 * 1024 * 1024
+MAX_IAM_BYTES_PER_ACCOUNT: Final = 4 * 1024 * 1024
 """Total size of one account's users, roles and managed policies."""
 MAX_STORE_BYTES: Final = 12 * 1024 * 1024
 """Limit for the whole store. It is below the maximum message size, which leaves room for changes that operators make
@@ -32,11 +32,11 @@ def check_size_quota(index: StoreIndex, before: IdentityStore, after: IdentitySt
     size = sizes.get(account, 0)
     if size <= index.account_bytes.get(account, 0):
         return
-    if size > MAX_ACCOUNT_BYTES:
+    if size > MAX_IAM_BYTES_PER_ACCOUNT:
         raise ServiceError(
             "LimitExceeded",
             f"The account's users, roles and policies would total {size} bytes. "
-            f"Cannot exceed quota for SizePerAccount: {MAX_ACCOUNT_BYTES}",
+            f"Cannot exceed quota for SizePerAccount: {MAX_IAM_BYTES_PER_ACCOUNT}",
         )
     other_fields = replace(after, identities=(), policies=())
     if sum(sizes.values()) + len(msgspec.msgpack.encode(other_fields)) > MAX_STORE_BYTES:

@@ -15,7 +15,7 @@ Key = TypeVar("Key")
 Value = TypeVar("Value")
 
 
-class SequenceSplice(NamedTuple, Generic[Entry]):
+class TupleDiff(NamedTuple, Generic[Entry]):
     """The replacement of one contiguous range of entries.
 
     If two distant entries change, the unchanged entries between them appear in both ``removed`` and ``added``.
@@ -45,7 +45,7 @@ class SequenceSplice(NamedTuple, Generic[Entry]):
             updated.update(list_items(entry))
         return updated
 
-    def apply_to_totals(self, totals: dict[Key, int], weigh: Callable[[Entry], tuple[Key, int]]) -> dict[Key, int]:
+    def apply_to_counters(self, totals: dict[Key, int], weigh: Callable[[Entry], tuple[Key, int]]) -> dict[Key, int]:
         """Return a copy of per-key totals, minus the removed entries and plus the added ones.
 
         Totals that become zero are dropped.
@@ -58,17 +58,17 @@ class SequenceSplice(NamedTuple, Generic[Entry]):
         return updated
 
 
-def find_splice(before: tuple[Entry, ...], after: tuple[Entry, ...]) -> SequenceSplice[Entry]:
+def diff_tuples(before: tuple[Entry, ...], after: tuple[Entry, ...]) -> TupleDiff[Entry]:
     """Return the range of entries that must be replaced to turn ``before`` into ``after``.
 
     Entries are compared with ``is``, so an equal copy counts as changed.
     """
     if before is after:
-        return SequenceSplice(0, (), ())
+        return TupleDiff(0, (), ())
     start = _measure_common_prefix(before, after)
     old_rest, new_rest = before[start:], after[start:]
     end = _measure_common_prefix(old_rest[::-1], new_rest[::-1])
-    return SequenceSplice(start, old_rest[: len(old_rest) - end], new_rest[: len(new_rest) - end])
+    return TupleDiff(start, old_rest[: len(old_rest) - end], new_rest[: len(new_rest) - end])
 
 
 def find_position(entries: tuple[Entry, ...], entry: Entry) -> int:

@@ -24,7 +24,7 @@ from keystead.identifiers import OperatorId
 SEALING_KEYS_MIN_FORMAT_LEVEL: Final = 3
 """The lowest format level at which the identity store may contain encryption keys."""
 _SESSION_KEY_ROTATION_MS: Final = 30 * 86_400_000
-_KEY_PROPAGATION_MS: Final = 600_000
+_MIN_OLD_KEY_RETENTION_MS: Final = 600_000
 """How long a replaced bucket record key is kept. After this time, all hosts are assumed to use the new key."""
 
 
@@ -56,7 +56,7 @@ SealingKeys: TypeAlias = tuple[SealingKey, ...]
 SEALING_KEYS_CODEC: Final[StrictCodec[SealingKeys]] = StrictCodec(SealingKeys, "sealing keys")
 
 
-class ServicesWithSealingKeys(msgspec.Struct, frozen=True, array_like=True):
+class TrustedAuthenticationServices(msgspec.Struct, frozen=True, array_like=True):
     """The authentication services that are allowed to have the identity store's encryption keys."""
 
     version: int = 0
@@ -88,7 +88,7 @@ class IdentityStore(msgspec.Struct, frozen=True, array_like=True):
     identities: Identities = ()
     session_keys: SealingKeys = ()
     bucket_keys: SealingKeys = ()
-    holders: ServicesWithSealingKeys = ServicesWithSealingKeys()
+    holders: TrustedAuthenticationServices = TrustedAuthenticationServices()
     storage: tuple[StorageReencryptionProgress, ...] = ()
     """Sorted by operator."""
     key_store_keys: SealingKeys = ()
@@ -136,16 +136,16 @@ def replace_sealing_keys(
     chosen = frozenset(purposes)
     sessions, buckets, key_stores = stored.session_keys, stored.bucket_keys, stored.key_store_keys
     if SealingKeyPurpose.SESSIONS in chosen:
-        sessions = _add_key_generation(sessions, generate_secret(), now)
+        sessions = _add_key_and_retire_others(sessions, generate_secret(), now)
         sessions = sessions[:1] if revoke_sessions else _drop_expired_keys(sessions, now)
     if SealingKeyPurpose.BUCKETS in chosen:
-        buckets = _add_key_generation(buckets, generate_secret(), now)
+        buckets = _add_key_and_retire_others(buckets, generate_secret(), now)
     if SealingKeyPurpose.KEY_STORES in chosen:
-        key_stores = _add_key_generation(key_stores, generate_secret(), now)
+        key_stores = _add_key_and_retire_others(key_stores, generate_secret(), now)
     return replace(stored, session_keys=sessions, bucket_keys=buckets, key_store_keys=key_stores)
 
 
-def _add_key_generation(keys: SealingKeys, secret: bytes, now: int) -> SealingKeys:
+def _add_key_and_retire_others(keys: SealingKeys, secret: bytes, now: int) -> SealingKeys:
     older = tuple([key if key.retired_at else replace(key, retired_at=now) for key in keys])
     return (SealingKey(older[0].generation + 1 if older else 1, secret, created_at=now), *older)
 
@@ -166,7 +166,7 @@ def rotate_session_key(stored: IdentityStore, secret: bytes, now: int) -> Identi
     return replace(stored, session_keys=(newest, *stored.session_keys))
 
 
-def maintain_session_keys(stored: IdentityStore, now: int) -> IdentityStore:
+def prune_session_keys(stored: IdentityStore, now: int) -> IdentityStore:
     """Record the creation time of the newest session key if it is missing, and drop expired session keys."""
     newest, *older = stored.session_keys
     keys = (newest if newest.created_at else replace(newest, created_at=now), *older)
@@ -182,9 +182,9 @@ def _drop_expired_keys(keys: SealingKeys, now: int) -> SealingKeys:
     )
 
 
-def list_services_with_keys(
-    version: int, vouching: Iterable[OperatorId], before: ServicesWithSealingKeys
-) -> ServicesWithSealingKeys:
+def update_trusted_services(
+    version: int, vouching: Iterable[OperatorId], before: TrustedAuthenticationServices
+) -> TrustedAuthenticationServices:
     """Return the updated list of the authentication services that may know the identity store's encryption keys.
 
     ``vouching`` has the ids of the authentication services in version ``version`` of the domain. ``before`` is the
@@ -194,11 +194,11 @@ def list_services_with_keys(
     return (
         before
         if version < before.version or operators == before.operators
-        else ServicesWithSealingKeys(version, operators)
+        else TrustedAuthenticationServices(version, operators)
     )
 
 
-def was_service_with_keys_removed(before: ServicesWithSealingKeys, after: ServicesWithSealingKeys) -> bool:
+def has_lost_trusted_service(before: TrustedAuthenticationServices, after: TrustedAuthenticationServices) -> bool:
     """Whether a service in the old list of trusted authentication services is missing from the new list.
 
     Such a service may still know the identity store's encryption keys.
@@ -230,6 +230,6 @@ def update_bucket_key_usage(
     keys = [
         key
         for key in stored.bucket_keys
-        if not key.retired_at or key.generation >= needed or now < key.retired_at + _KEY_PROPAGATION_MS
+        if not key.retired_at or key.generation >= needed or now < key.retired_at + _MIN_OLD_KEY_RETENTION_MS
     ]
     return replace(stored, storage=storage, bucket_keys=tuple(keys))

@@ -6,7 +6,7 @@ from msgspec.structs import replace
 from keystead.core.identities.managed_policies import ManagedPolicy
 from keystead.core.identities.principals import Identity, PrincipalNameIndex
 from keystead.core.identities.revocations import RevocationChecker
-from keystead.core.identities.splice import SequenceSplice, find_splice
+from keystead.core.identities.splice import TupleDiff, diff_tuples
 from keystead.core.identities.store import IdentityStore
 from keystead.identifiers import AccountId
 
@@ -54,10 +54,10 @@ class StoreIndex(msgspec.Struct, frozen=True, kw_only=True, eq=False):
 
         This method assumes that names are unique. Use ``apply_change`` if the store may contain duplicate names.
         """
-        changed = find_splice(before.identities, after.identities)
-        policies = find_splice(before.policies, after.policies)
+        changed = diff_tuples(before.identities, after.identities)
+        policies = diff_tuples(before.policies, after.policies)
         identities = changed.apply_to_tuple(self.stored.identities, _remove_secrets)
-        public = SequenceSplice(
+        public = TupleDiff(
             changed.start, changed.removed, identities[changed.start : changed.start + len(changed.added)]
         )
         valid_ids = public.apply_to_dict(self.valid_ids, _list_valid_ids)
@@ -71,10 +71,10 @@ class StoreIndex(msgspec.Struct, frozen=True, kw_only=True, eq=False):
                 self.root_users, lambda identity: [(identity.account, identity)] if identity.kind == "root" else []
             ),
             policy_texts=policies.apply_to_dict(self.policy_texts, lambda policy: [(policy.arn, policy.text)]),
-            name_counts=public.apply_to_totals(
+            name_counts=public.apply_to_counters(
                 self.name_counts, lambda identity: ((identity.account, identity.kind, identity.name[2].lower()), 1)
             ),
-            kind_counts=public.apply_to_totals(self.kind_counts, lambda identity: (identity.name[:2], 1)),
+            kind_counts=public.apply_to_counters(self.kind_counts, lambda identity: (identity.name[:2], 1)),
             account_bytes=self.compute_account_bytes(before, after),
             names=self.names.apply_change(public),
             revocation_checker=RevocationChecker(valid_ids, after.ended, [issuer.name for issuer in after.issuers]),
@@ -86,8 +86,10 @@ class StoreIndex(msgspec.Struct, frozen=True, kw_only=True, eq=False):
 
         This index must have been built from the old version (``before``).
         """
-        sizes = find_splice(before.identities, after.identities).apply_to_totals(self.account_bytes, _measure_entry)
-        return find_splice(before.policies, after.policies).apply_to_totals(sizes, _measure_entry)
+        sizes = diff_tuples(before.identities, after.identities).apply_to_counters(
+            self.account_bytes, _get_account_and_encoded_size
+        )
+        return diff_tuples(before.policies, after.policies).apply_to_counters(sizes, _get_account_and_encoded_size)
 
 
 def _has_duplicates(index: StoreIndex) -> bool:
@@ -95,7 +97,7 @@ def _has_duplicates(index: StoreIndex) -> bool:
     return len(index.identities_by_name) < len(stored.identities) or len(index.policy_texts) < len(stored.policies)
 
 
-def _measure_entry(entry: Identity | ManagedPolicy) -> tuple[AccountId, int]:
+def _get_account_and_encoded_size(entry: Identity | ManagedPolicy) -> tuple[AccountId, int]:
     return entry.account, len(msgspec.msgpack.encode(entry))
 
 

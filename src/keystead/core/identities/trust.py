@@ -61,7 +61,7 @@ def prepare_trust_policy(
     if not text:
         return text
     document = parse_policy(text, PolicyKind.TRUST)
-    _require_known_keys(document)
+    _reject_unknown_condition_keys(document)
     reject_overbroad_web_trust(document, issuers)
     existing = names.find_existing(find_policy_principals(text))
     check_statements(document.statements, partial(_require_existing_principals, {*existing, *existing.values()}))
@@ -94,7 +94,7 @@ def list_condition_keys(stored: str) -> tuple[str, ...]:
     return list_policy_condition_keys(parse_policy(stored, PolicyKind.TRUST))
 
 
-def _require_known_keys(document: PolicyDocument) -> None:
+def _reject_unknown_condition_keys(document: PolicyDocument) -> None:
     def check(statement: Statement) -> None:
         claim_prefixes = tuple([f"{provider.lower()}:" for provider in list_providers(statement)])
         single_statement = PolicyDocument(document.kind, (statement,), version=document.version)

@@ -65,7 +65,7 @@ class WebIdentity(msgspec.Struct, frozen=True, kw_only=True):
     The names of nested claims are joined by dots. Slashes within names also become dots.
     """
 
-    def select_conditions(self, keys: Iterable[str]) -> dict[str, ConditionValue]:
+    def get_claims_for_condition_keys(self, keys: Iterable[str]) -> dict[str, ConditionValue]:
         """Return the token's claim values for these policy condition keys.
 
         A condition key may write the path of a nested claim with dots or with slashes.

@@ -18,7 +18,7 @@ from keystead.core.policy.document import Effect, PolicyDocument, PolicyKind, St
 from keystead.core.policy.malformed import build_malformed_policy_error
 
 _MAX_CACHED_POLICIES: Final = 1_024
-_MAX_QUOTED_CHARACTERS: Final = 100
+_MAX_SUBJECT_CHARACTERS_IN_ERROR: Final = 100
 _FEDERATED_PREFIX: Final = "Federated "
 _PROVIDER_ARN_MARKER: Final = ":oidc-provider/"
 _EXACT_VALUE_PATTERN: Final = re.compile(r"(?:[^*?$]|\$(?!\{))*")
@@ -51,7 +51,7 @@ def reject_overbroad_web_trust(document: PolicyDocument, issuers: Issuers) -> No
     Raises ServiceError MalformedPolicyDocumentException.
     """
     for name, statement in _iter_labeled_statements(document):
-        if problem := _find_missing_restriction(statement, issuers):
+        if problem := _explain_overbroad_statement(statement, issuers):
             raise build_malformed_policy_error(f"{name} {problem}.")
 
 
@@ -70,7 +70,7 @@ def find_provider_problems(document: PolicyDocument, account: str, issuers: Issu
                 yield f"{name} names the provider {provider_name}, which keystead principal issuer list does not have"
             elif provider not in arns and (provider != provider_name or statement.effect is Effect.ALLOW):
                 yield f"{name} matches no token: write {issuer.format_arn(account)} instead of {provider}"
-            elif problem := _find_missing_restriction(statement, issuers):
+            elif problem := _explain_overbroad_statement(statement, issuers):
                 yield f"{name} has no effect, because it {problem}"
 
 
@@ -92,7 +92,7 @@ def compile_web_trust_policy(stored: str, provider: str, membership_claims: tupl
         statement
         for statement in document.statements
         if statement.effect is Effect.DENY
-        or (provider in list_providers(statement) and not _find_missing_restriction(statement, (issuer,)))
+        or (provider in list_providers(statement) and not _explain_overbroad_statement(statement, (issuer,)))
     ]
     return compile_policy(replace(document, statements=tuple(statements)))
 
@@ -110,7 +110,7 @@ def _find_issuer(issuers: Issuers, name: str) -> Issuer | None:
     return next((issuer for issuer in issuers if issuer.name == name), None)
 
 
-def _find_missing_restriction(statement: Statement, issuers: Issuers) -> str:
+def _explain_overbroad_statement(statement: Statement, issuers: Issuers) -> str:
     """Explain why a statement could accept tokens of other organizations; empty if it cannot.
 
     The result completes an error message that begins with the statement's name.
@@ -144,7 +144,7 @@ def _find_missing_restriction(statement: Statement, issuers: Issuers) -> str:
         f"allows tokens from {provider} for any subject. Use StringEquals or StringLike on {provider}:sub, without "
         "IfExists and ForAllValues",
     )
-    return f"{problem}. {_suggest_membership_claim(provider, issuer)}"
+    return f"{problem}. {_suggest_claim_proving_organization(provider, issuer)}"
 
 
 def _list_required_values(statement: Statement, provider: str, claim: str) -> Iterator[tuple[str, ...]]:
@@ -174,13 +174,14 @@ def _describe_overbroad_subject(patterns: Iterable[str]) -> str:
         start, rest, safe_form = next(form for form in _KNOWN_SUBJECT_CLAIM_FORMATS if literal.startswith(form[0]))
         if literal != pattern and re.match(rest, literal.removeprefix(start)) is None:
             return (
-                f"allows the subject {pattern[:_MAX_QUOTED_CHARACTERS]}, which can also match other organizations or "
+                f"allows the subject {pattern[:_MAX_SUBJECT_CHARACTERS_IN_ERROR]}, which can also match "
+                "other organizations or "
                 f"namespaces. Write a whole subject, or a pattern such as {safe_form}"
             )
     return ""
 
 
-def _suggest_membership_claim(provider: str, issuer: Issuer | None) -> str:
+def _suggest_claim_proving_organization(provider: str, issuer: Issuer | None) -> str:
     if issuer is not None and issuer.membership_claims:
         keys = " or ".join([f"{provider}:{claim}" for claim in issuer.membership_claims])
         return f"Alternatively, require an exact value of {keys} with StringEquals"

@@ -15,7 +15,7 @@ from msgspec import structs
 
 from keystead.core.keys.metadata import KeyMetadata
 from keystead.core.protocols.aws_json.shapes import ConnectionErrorCodeType, ConnectionStateType, CustomKeyStoreType
-from keystead.core.protocols.key_store_requests import BindingStatus, BoundKeyState, KeyBinding
+from keystead.core.protocols.key_store_requests import BackingKeyMapping, BoundKeyState, KmsKeyStatus
 from keystead.errors import KeysteadError, ServiceError
 
 _INVALID_STATE = "CustomKeyStoreInvalidStateException"
@@ -128,7 +128,7 @@ class KeyStoreError(KeysteadError):
         """Convert this failure to the API error that key store management operations return."""
         return ServiceError(self.codes.management_code, self.codes.message)
 
-    def to_create_key_error(self) -> ServiceError:
+    def to_key_creation_error(self) -> ServiceError:
         """Convert this failure to the API error that CreateKey returns."""
         return ServiceError(self.codes.create_key_code, self.codes.message)
 
@@ -224,13 +224,13 @@ def bind_backing_key(store: KeyStore, key: str, resource: str, now: int) -> KeyS
     """
     bound_key = store.keys.get(key)
     if bound_key is None:
-        return _add_binding(store, key, ExternalKeyBinding(resource=resource, made=now))
+        return _add_backing_key_to_store(store, key, ExternalKeyBinding(resource=resource, made=now))
     if bound_key.resource != resource:
         raise ServiceError("XksKeyAlreadyInUseException", "The external key is already in use by another KMS key.")
     return store
 
 
-def get_bound_key_state(binding: KeyBinding, metadata: KeyMetadata) -> BoundKeyState | None:
+def get_state_of_backed_kms_key(binding: BackingKeyMapping, metadata: KeyMetadata) -> BoundKeyState | None:
     """Return the state of a KMS key in a custom key store: "ended" if it was deleted or shredded, else "living".
 
     Returns None if ``metadata`` does not describe the KMS key and the backing key that ``binding`` names.
@@ -245,7 +245,7 @@ def get_bound_key_state(binding: KeyBinding, metadata: KeyMetadata) -> BoundKeyS
     return "ended" if metadata.shredded else "living"
 
 
-def apply_reported_key_states(store: KeyStore, statuses: Iterable[BindingStatus], now: int) -> KeyStore:
+def apply_reported_key_states(store: KeyStore, statuses: Iterable[KmsKeyStatus], now: int) -> KeyStore:
     """Return the key store with the reported key states applied; the same object if nothing changes.
 
     A key in an HSM is destroyed only if a module reports that its KMS key was deleted or shredded. A missing record
@@ -272,11 +272,11 @@ def unbind_backing_keys(store: KeyStore, *keys: str) -> KeyStore:
     return structs.replace(store, keys={name: bound_key for name, bound_key in store.keys.items() if name not in keys})
 
 
-def iter_backing_keys_in_use(store: KeyStore) -> Iterator[KeyBinding]:
+def iter_backing_keys_in_use(store: KeyStore) -> Iterator[BackingKeyMapping]:
     """Yield each backing key with the ARN of its KMS key, skipping KMS keys known to be deleted or shredded."""
     for key, bound_key in store.keys.items():
         if not bound_key.ended:
-            yield KeyBinding(bound_key.resource, store.id, key)
+            yield BackingKeyMapping(bound_key.resource, store.id, key)
 
 
 def list_orphaned_keys(store: KeyStore) -> list[str]:
@@ -284,5 +284,5 @@ def list_orphaned_keys(store: KeyStore) -> list[str]:
     return [key for key, bound_key in store.keys.items() if bound_key.ended]
 
 
-def _add_binding(store: KeyStore, key: str, bound_key: ExternalKeyBinding) -> KeyStore:
+def _add_backing_key_to_store(store: KeyStore, key: str, bound_key: ExternalKeyBinding) -> KeyStore:
     return structs.replace(store, keys={**store.keys, key: bound_key})

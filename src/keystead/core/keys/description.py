@@ -47,13 +47,13 @@ def describe_key_metadata(metadata: KeyMetadata, now: int, *, connected: bool = 
         multi_region=metadata.multi_region is not None,
         multi_region_configuration=_build_multi_region_configuration(metadata),
         current_key_material_id=_get_current_material_id(metadata),
-        **build_algorithm_members(metadata),
-        **_build_key_expiration_members(metadata, now),
-        **_build_key_store_members(metadata),
+        **describe_supported_algorithms(metadata),
+        **_describe_earliest_expiration(metadata, now),
+        **_describe_key_store(metadata),
     )
 
 
-def build_algorithm_members(metadata: KeyMetadata) -> dict[str, Any]:
+def describe_supported_algorithms(metadata: KeyMetadata) -> dict[str, Any]:
     """Return the response member that lists the key's algorithms; its name depends on the key usage."""
     return {_ALGORITHM_MEMBER_BY_USAGE[metadata.usage]: list(get_algorithms(metadata.spec, metadata.usage))}
 
@@ -75,26 +75,26 @@ def _get_current_material_id(metadata: KeyMetadata) -> str | None:
     return get_material_id_for_response(metadata, metadata.newest_version)
 
 
-def build_expiration_members(expires: int) -> dict[str, Any]:
+def describe_material_expiration(expires: int) -> dict[str, Any]:
     """Return the ExpirationModel and ValidTo members for imported material that expires at ``expires`` (0: never)."""
     if not expires:
         return {"expiration_model": "KEY_MATERIAL_DOES_NOT_EXPIRE"}
     return {"expiration_model": "KEY_MATERIAL_EXPIRES", "valid_to": to_api_timestamp(expires)}
 
 
-def _build_key_expiration_members(metadata: KeyMetadata, now: int) -> dict[str, Any]:
+def _describe_earliest_expiration(metadata: KeyMetadata, now: int) -> dict[str, Any]:
     """Return the ExpirationModel and ValidTo response fields for the imported key material that expires first.
 
     The result is empty if the key's material is not imported, or if any of it is missing or expired.
     """
     return (
-        build_expiration_members(get_earliest_expiry(metadata))
+        describe_material_expiration(get_earliest_expiry(metadata))
         if metadata.origin == EXTERNAL_ORIGIN and has_all_material(metadata, now)
         else {}
     )
 
 
-def _build_key_store_members(metadata: KeyMetadata) -> dict[str, Any]:
+def _describe_key_store(metadata: KeyMetadata) -> dict[str, Any]:
     """Return the response fields that describe a key's custom key store, if it has one."""
     if metadata.store is None:
         return {}

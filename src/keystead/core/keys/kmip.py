@@ -9,14 +9,14 @@ from typing import Final
 
 from keystead.core.keys.metadata import KeyMetadata
 from keystead.core.keys.record import AliasChange
-from keystead.core.protocols.proof import VIA_SERVICE_CONDITION_KEY, SharedClaims
+from keystead.core.protocols.proof import VIA_SERVICE_CONDITION_KEY, CallerClaims
 from keystead.identifiers import AliasName
 from keystead.primitives.digest import sha256
 
-KMIP_VIA_SERVICE: Final = "kmip"
+VIA_SERVICE_VALUE_FOR_KMIP: Final = "kmip"
 """The value of ``kms:ViaService`` for requests from a KMIP client, which authenticates with a TLS certificate."""
 KMIP_INDEX_PREFIX: Final = "kmip/"
-CLIENT_POLICY: Final = f"""{{
+IDENTITY_POLICY_FOR_KMIP_CLIENTS: Final = f"""{{
   "Version": "2012-10-17",
   "Statement": [{{
     "Effect": "Allow",
@@ -24,15 +24,15 @@ CLIENT_POLICY: Final = f"""{{
       "kms:CreateKey", "kms:ListKeys", "kms:DescribeKey", "kms:Decrypt", "kms:TagResource", "kms:ScheduleKeyDeletion"
     ],
     "Resource": "*",
-    "Condition": {{"StringEquals": {{"kms:ViaService": "{KMIP_VIA_SERVICE}"}}}}
+    "Condition": {{"StringEquals": {{"kms:ViaService": "{VIA_SERVICE_VALUE_FOR_KMIP}"}}}}
   }}]
 }}"""
 """The identity policy that lets a user do everything with its own KMIP objects, and nothing else."""
 
 
-def is_from_kmip_client(claims: SharedClaims) -> bool:
+def is_from_kmip_client(claims: CallerClaims) -> bool:
     """Whether the request came through the KMIP service, from a client that authenticated with a TLS certificate."""
-    return claims.context.get(VIA_SERVICE_CONDITION_KEY) == KMIP_VIA_SERVICE
+    return claims.context.get(VIA_SERVICE_CONDITION_KEY) == VIA_SERVICE_VALUE_FOR_KMIP
 
 
 def get_owner_name(user: str) -> str:
@@ -45,7 +45,7 @@ def get_owner_name(user: str) -> str:
     return user.rpartition("/")[2].lower()
 
 
-def is_kmip_object_of_caller(metadata: KeyMetadata, claims: SharedClaims) -> bool:
+def is_kmip_object_of_caller(metadata: KeyMetadata, claims: CallerClaims) -> bool:
     """Whether the KMS key protects one of the caller's KMIP objects. A destroyed object does not count."""
     return (
         metadata.kmip is not None

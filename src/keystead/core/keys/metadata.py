@@ -16,16 +16,16 @@ from keystead.core.protocols.aws_json.kmip import MAX_NAMES_PER_OBJECT
 from keystead.errors import FormatError
 from keystead.identifiers import AccountId, KeyId, Region, is_key_id, key_arn
 
-METADATA_FORMAT_1: Final = 1
-METADATA_FORMAT_2: Final = 2
-METADATA_FORMAT_3: Final = 3
-METADATA_FORMAT_4: Final = 4
-METADATA_FORMAT_5: Final = 5
+ORIGINAL_METADATA_FORMAT: Final = 1
+FORMAT_WITH_DISCARDED_MATERIAL: Final = 2
+FORMAT_WITH_LAST_USE_PER_VERSION: Final = 3
+FORMAT_WITH_REQUEST_SIGNERS: Final = 4
+FORMAT_WITH_KMIP_OBJECT: Final = 5
 _OMITTED_FIELD_COUNT_BY_FORMAT: Final = {
-    METADATA_FORMAT_1: 5,
-    METADATA_FORMAT_2: 4,
-    METADATA_FORMAT_3: 2,
-    METADATA_FORMAT_4: 1,
+    ORIGINAL_METADATA_FORMAT: 5,
+    FORMAT_WITH_DISCARDED_MATERIAL: 4,
+    FORMAT_WITH_LAST_USE_PER_VERSION: 2,
+    FORMAT_WITH_REQUEST_SIGNERS: 1,
 }
 """How many trailing fields each format omits, of those from ``left_under`` to ``kmip``."""
 MAX_SIGNERS_PER_KEY: Final = 2
@@ -33,7 +33,7 @@ EXTERNAL_ORIGIN: Final = "EXTERNAL"
 """The origin of keys with imported material."""
 KEY_STORE_ORIGINS: Final[frozenset[shapes.OriginType]] = frozenset(("AWS_CLOUDHSM", "EXTERNAL_KEY_STORE"))
 """Origins of keys in a custom key store; each is also the name of a key store type."""
-DOMAIN_HSM_STORE_ID: Final = "hsm"
+BUILT_IN_KEY_STORE_ID: Final = "hsm"
 """The id of the built-in custom key store of a domain whose members are all HSMs; it stands for those members."""
 PENDING_VERSION_NUMBER: Final = 0
 """The version number of material that is waiting to become the next version."""
@@ -115,7 +115,7 @@ class ReplayProtectionEntry(msgspec.Struct, frozen=True, array_like=True, gc=Fal
     expires: TimestampMs
 
 
-class OldKeyVersionLastUse(msgspec.Struct, frozen=True, array_like=True, gc=False):
+class LastUseOfKeyVersion(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """The last recorded use of a version that is not the newest."""
 
     version: PositiveInt
@@ -149,9 +149,9 @@ class BackingKey(msgspec.Struct, frozen=True, array_like=True, kw_only=True, gc=
     """Id of the HSM cluster; empty for an external key store."""
 
 
-HANDOVER_STARTED_MARKER: Final = b"\x00"
+MATERIAL_SENT_TO_OWNER_MARKER: Final = b"\x00"
 """A value of ``Suspension.lock``: the owner was given the encrypted key material, and Keystead still has a copy."""
-HANDOVER_CONFIRMED_MARKER: Final = b"\x01"
+MATERIAL_ONLY_WITH_OWNER_MARKER: Final = b"\x01"
 """A value of ``Suspension.lock``: only the owner has the encrypted key material."""
 _MIN_RSA_CIPHERTEXT_BYTES: Final = 384
 """Minimum size of ``Suspension.lock`` after SuspendKey: one ciphertext of a 3072-bit RSA key."""
@@ -187,7 +187,7 @@ class Suspension(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
         The alternative, SuspendKey, encrypts the material to the owner's public key and keeps it in the database.
         """
-        return self.lock in {HANDOVER_STARTED_MARKER, HANDOVER_CONFIRMED_MARKER}
+        return self.lock in {MATERIAL_SENT_TO_OWNER_MARKER, MATERIAL_ONLY_WITH_OWNER_MARKER}
 
 
 class KmipObjectMetadata(msgspec.Struct, frozen=True, array_like=True, kw_only=True, gc=False):
@@ -210,7 +210,7 @@ class KmipObjectMetadata(msgspec.Struct, frozen=True, array_like=True, kw_only=T
 class KeyMetadata(msgspec.Struct, frozen=True, array_like=True, kw_only=True, gc=False):
     """All fields of a key except its material."""
 
-    format: Literal[1, 2, 3, 4, 5] = METADATA_FORMAT_1
+    format: Literal[1, 2, 3, 4, 5] = ORIGINAL_METADATA_FORMAT
     account: AccountId
     region: Region
     key_id: KeyId
@@ -262,7 +262,7 @@ class KeyMetadata(msgspec.Struct, frozen=True, array_like=True, kw_only=True, gc
     """Request ID of the last recorded use."""
     left_under: Bytes16 | None = None
     """The newest domain key when pending material was last discarded."""
-    old_uses: tuple[OldKeyVersionLastUse, ...] = ()
+    old_uses: tuple[LastUseOfKeyVersion, ...] = ()
     """Last uses of older versions, sorted by version.
 
     A version without an entry has not been used since it was superseded, or since format 3 was introduced.
@@ -285,7 +285,7 @@ class KeyMetadata(msgspec.Struct, frozen=True, array_like=True, kw_only=True, gc
     @property
     def is_in_domain_hsms(self) -> bool:
         """Whether the key material exists only in the domain's own hardware security modules."""
-        return self.store is not None and self.store.store == DOMAIN_HSM_STORE_ID
+        return self.store is not None and self.store.store == BUILT_IN_KEY_STORE_ID
 
     @property
     def external_backing_key(self) -> BackingKey | None:
@@ -325,7 +325,7 @@ class KeyMetadata(msgspec.Struct, frozen=True, array_like=True, kw_only=True, gc
             return self.pending
         return self.versions[number - 1] if 1 <= number <= len(self.versions) else None
 
-    def get_local_version_number(self, number: int) -> int:
+    def map_key_version_to_this_region(self, number: int) -> int:
         """Translate a key version number, such as one in a ciphertext, to the number that this region uses.
 
         The two differ if another region already encrypts with a new version that this region still stores as pending
@@ -356,7 +356,7 @@ def get_required_format_level(metadata: KeyMetadata) -> int:
         version.has_material for version in metadata.all_versions
     )
     is_handed_over = metadata.suspended is not None and metadata.suspended.is_handed_over
-    is_new = is_handed_over or metadata.is_in_domain_hsms or metadata.format != METADATA_FORMAT_1
+    is_new = is_handed_over or metadata.is_in_domain_hsms or metadata.format != ORIGINAL_METADATA_FORMAT
     if metadata.kmip is not None:
         return 4
     if metadata.signers:
@@ -366,18 +366,18 @@ def get_required_format_level(metadata: KeyMetadata) -> int:
 
 def convert_to_oldest_format(metadata: KeyMetadata) -> KeyMetadata:
     """Return the metadata in the oldest format that can hold all of its fields."""
-    needed = _get_oldest_format(metadata)
+    needed = _get_oldest_format_that_fits(metadata)
     return metadata if metadata.format == needed else replace(metadata, format=needed)
 
 
-def _get_oldest_format(metadata: KeyMetadata) -> int:
+def _get_oldest_format_that_fits(metadata: KeyMetadata) -> int:
     if metadata.kmip is not None:
-        return METADATA_FORMAT_5
+        return FORMAT_WITH_KMIP_OBJECT
     if metadata.signers:
-        return METADATA_FORMAT_4
+        return FORMAT_WITH_REQUEST_SIGNERS
     if metadata.old_uses or metadata.rekeyed_from is not None:
-        return METADATA_FORMAT_3
-    return METADATA_FORMAT_1 if metadata.left_under is None else METADATA_FORMAT_2
+        return FORMAT_WITH_LAST_USE_PER_VERSION
+    return ORIGINAL_METADATA_FORMAT if metadata.left_under is None else FORMAT_WITH_DISCARDED_MATERIAL
 
 
 def _encode_array(metadata: KeyMetadata) -> bytes:
@@ -426,7 +426,11 @@ def _is_consistent(metadata: KeyMetadata) -> bool:
     store_ok = (metadata.store is not None) is (metadata.origin in KEY_STORE_ORIGINS)
     suspended = metadata.suspended
     has_lock = suspended is None or suspended.is_handed_over or len(suspended.lock) >= _MIN_RSA_CIPHERTEXT_BYTES
-    if metadata.format != _get_oldest_format(metadata) or not has_lock or not _are_sorted_and_unique(metadata.signers):
+    if (
+        metadata.format != _get_oldest_format_that_fits(metadata)
+        or not has_lock
+        or not _are_sorted_and_unique(metadata.signers)
+    ):
         return False
     return (
         _has_valid_versions(metadata)

@@ -23,7 +23,7 @@ from keystead.core.keys.record import (
     compute_attachment_digest,
 )
 from keystead.core.keys.vault import Vault
-from keystead.core.replication.shared import mark_for_replication
+from keystead.core.replication.shared import record_regions_to_notify
 from keystead.primitives.digest import sha256
 
 NO_ATTACHMENTS: Final[Mapping[str, bytes]] = {}
@@ -64,7 +64,7 @@ def build_next_state(
     The change also stores ``tokens`` (encrypted key material), deletes the material of the ``removed`` versions, and
     replaces ``attachments`` (such as the policy or tags). Raises the same errors as ``write_metadata``.
     """
-    metadata = mark_for_replication(
+    metadata = record_regions_to_notify(
         key.metadata, replace(key.metadata, generation=key.metadata.generation + 1, **fields)
     )
     return write_metadata(
@@ -77,7 +77,7 @@ def build_next_state(
     )
 
 
-def build_token_digest_fields(metadata: KeyMetadata, tokens: tuple[KeyTokenChange, ...]) -> dict[str, Any]:
+def update_digests_of_wrapped_material(metadata: KeyMetadata, tokens: tuple[KeyTokenChange, ...]) -> dict[str, Any]:
     """Return the metadata changes that record the SHA-256 of each version's newly encrypted material (``tokens``)."""
     digests = {token.version: sha256(token.token) for token in tokens}
 

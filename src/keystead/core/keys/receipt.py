@@ -14,11 +14,11 @@ from msgspec import Meta
 from keystead.core.domain.state import DomainState, DroppedKey, SealingKeyRecord, SealingKeyStatus, Version
 from keystead.core.encoding import Bytes16, Bytes32, DocumentCodec
 from keystead.core.keys.record import VerifiedKeyRecord
-from keystead.core.keys.shredding import ShreddingProgress, compute_shredding_progress, list_domain_keys_between
+from keystead.core.keys.shredding import ShreddingProgress, compute_shredding_progress, list_consecutive_domain_keys
 from keystead.errors import NotShredded, ReceiptRefused, RecordError, SignatureError
 from keystead.identifiers import DomainKeyId, ModuleId
 from keystead.primitives.digest import sha256
-from keystead.primitives.labels import Label
+from keystead.primitives.labels import DomainSeparationLabel
 from keystead.primitives.signatures import IdentityKey, verify
 
 RECEIPT_REQUEST_NAMESPACE: Final = "keystead.receipt.v1"
@@ -82,7 +82,7 @@ class ReceiptSignature(msgspec.Struct, frozen=True, array_like=True):
     signature: bytes
 
 
-class Receipt(msgspec.Struct, frozen=True, array_like=True):
+class KeyShreddingReceipt(msgspec.Struct, frozen=True, array_like=True):
     """The encoded body, and every active member's signature over it, in the order of the members."""
 
     body: bytes
@@ -92,10 +92,12 @@ class Receipt(msgspec.Struct, frozen=True, array_like=True):
 RECEIPT_BODY_CODEC: Final[DocumentCodec[ShreddingReceiptBody]] = DocumentCodec(
     ShreddingReceiptBody, "keystead shredding receipt body", 1
 )
-RECEIPT_CODEC: Final[DocumentCodec[Receipt]] = DocumentCodec(Receipt, "keystead shredding receipt", 1)
+RECEIPT_CODEC: Final[DocumentCodec[KeyShreddingReceipt]] = DocumentCodec(
+    KeyShreddingReceipt, "keystead shredding receipt", 1
+)
 
 
-def build_receipt_body(key: VerifiedKeyRecord, state: DomainState, token: bytes) -> bytes:
+def build_unsigned_shredding_receipt(key: VerifiedKeyRecord, state: DomainState, token: bytes) -> bytes:
     """Return the encoded, unsigned body of a receipt that certifies the destruction of this key.
 
     Raises:
@@ -104,7 +106,7 @@ def build_receipt_body(key: VerifiedKeyRecord, state: DomainState, token: bytes)
         RecordError: the record lacks the encrypted material of a key version.
     """
     metadata = key.metadata
-    progress = compute_shredding_progress(metadata, key.get_token_domain_keys(), state)
+    progress = compute_shredding_progress(metadata, key.get_domain_keys_by_version(), state)
     if progress.status == "NONE" or not metadata.all_versions:
         raise NotShredded("the key is not marked for shredding, or never had any material")
     if progress.awaited_region:
@@ -138,12 +140,14 @@ def build_receipt_body(key: VerifiedKeyRecord, state: DomainState, token: bytes)
 
 def sign_receipt_body(body: bytes, member: ModuleId, key: IdentityKey) -> ReceiptSignature:
     """Sign the body of a key destruction receipt. A module must sign only a body that it has built itself."""
-    return ReceiptSignature(member, key.sign(Label.SHREDDING_RECEIPT, body))
+    return ReceiptSignature(member, key.sign(DomainSeparationLabel.SHREDDING_RECEIPT, body))
 
 
 def encode_receipt(body: bytes, signatures: Iterable[ReceiptSignature]) -> bytes:
     """Encode the receipt with these signatures."""
-    return RECEIPT_CODEC.encode(Receipt(body, tuple(sorted(signatures, key=lambda signature: signature.member))))
+    return RECEIPT_CODEC.encode(
+        KeyShreddingReceipt(body, tuple(sorted(signatures, key=lambda signature: signature.member)))
+    )
 
 
 def verify_receipt(encoded: bytes, states: Mapping[bytes, DomainState]) -> ShreddingReceiptBody:
@@ -182,7 +186,7 @@ def _check_against_domain_history(body: ShreddingReceiptBody, state: DomainState
     keys = {DomainKeyId(key.id) for version in body.materials for key in version.domain_keys}
     # Stops a receipt from claiming complete destruction by omitting a module that could still open a domain key.
     if body.holders != tuple(
-        holder for holder in state.holders if any(holder in state.list_sealing_keys_for_domain_key(key) for key in keys)
+        holder for holder in state.holders if any(holder in state.list_recipients_of_domain_key(key) for key in keys)
     ):
         raise ReceiptRefused(
             "the receipt's list of security modules with access to the domain keys does not match the domain's history"
@@ -196,17 +200,17 @@ def _check_domain_key_range(version: DestroyedMaterial, state: DomainState) -> N
     """
     first, last = version.domain_keys[0], version.domain_keys[-1]
     try:
-        known = list_domain_keys_between(state, DomainKeyId(first.id), DomainKeyId(last.id))
+        known = list_consecutive_domain_keys(state, DomainKeyId(first.id), DomainKeyId(last.id))
     except RecordError as error:
         raise ReceiptRefused(str(error)) from None
     if version.domain_keys != known:
         raise ReceiptRefused("the receipt's list of destroyed domain keys does not match the domain's history")
 
 
-def _check_signatures(receipt: Receipt, state: DomainState) -> None:
+def _check_signatures(receipt: KeyShreddingReceipt, state: DomainState) -> None:
     members = [member for member in state.members if member.id in state.active_member_ids]
     # All members must sign, so that one compromised module cannot certify a destruction that did not happen.
     if [signature.member for signature in receipt.signatures] != [member.id for member in members]:
         raise SignatureError("the receipt is not signed by every active member")
     for member, signature in zip(members, receipt.signatures, strict=True):
-        verify(member.identity, Label.SHREDDING_RECEIPT, receipt.body, signature.signature)
+        verify(member.identity, DomainSeparationLabel.SHREDDING_RECEIPT, receipt.body, signature.signature)

@@ -148,15 +148,15 @@ class VerifiedKeyRecord(msgspec.Struct, frozen=True, gc=False):
                 ) from None
             raise RecordError("the record lacks the key token (encrypted key material) of a key version") from error
 
-    def get_token_domain_keys(self) -> dict[int, DomainKeyId]:
+    def get_domain_keys_by_version(self) -> dict[int, DomainKeyId]:
         """Return, for each key version, the ID of the domain key that encrypts its material.
 
         For removed material, this is the newest domain key that may have encrypted it. Raises RecordError if a
         version's encrypted material (key token) was not supplied.
         """
-        return {version.number: self._get_token_domain_key(version) for version in self.metadata.all_versions}
+        return {version.number: self._get_domain_key_for_version(version) for version in self.metadata.all_versions}
 
-    def _get_token_domain_key(self, version: KeyVersion) -> DomainKeyId:
+    def _get_domain_key_for_version(self, version: KeyVersion) -> DomainKeyId:
         if version.removed_from is not None:
             return DomainKeyId(version.removed_from)
         return read_domain_key_id(self.get_token(version.number))
@@ -181,7 +181,7 @@ def compute_attachment_digest(content: bytes) -> bytes:
     return sha256(content) if content else EMPTY_ATTACHMENT
 
 
-def open_record(encoded_metadata: bytes, record: KeyRecord) -> VerifiedKeyRecord:
+def verify_key_record(encoded_metadata: bytes, record: KeyRecord) -> VerifiedKeyRecord:
     """Verify a record against its decrypted metadata, and return the verified record.
 
     This does not check that the record is for the requested key; ``core.operations.references`` does.

@@ -67,7 +67,7 @@ class SealedMetadataReader(Protocol):
     async def list_sealed_metadata(self, after: KeyId, limit: int) -> list[tuple[KeyId, bytes]]:
         """Return up to ``limit`` sorted key ids above ``after``, each with its sealed metadata."""
 
-    async def list_metadata_pending_replication(self, after: KeyId, limit: int) -> list[tuple[KeyId, bytes]]:
+    async def list_keys_awaiting_replication(self, after: KeyId, limit: int) -> list[tuple[KeyId, bytes]]:
         """Like ``list_sealed_metadata``, but only for keys with pending replication; an index makes this fast."""
 
     async def get_record(self, key_id: KeyId) -> KeyRecord | None:
@@ -75,6 +75,9 @@ class SealedMetadataReader(Protocol):
 
         Returns None if the key does not exist.
         """
+
+    async def get_durable_record(self, key_id: KeyId) -> KeyRecord | None:
+        """Return a key like ``get_record``, but only once a database failover can no longer discard it."""
 
 
 class KeyWriter(Protocol):
@@ -93,7 +96,7 @@ class KeyWriter(Protocol):
         """
 
 
-class DomainKeyWriteFence(Protocol):
+class DomainKeyWriteControl(Protocol):
     """Controls which domain keys new records may be sealed under. Only the coordinator uses this interface."""
 
     async def allow_writes(self, domain_key: DomainKeyId, now: int) -> None:

@@ -29,11 +29,11 @@ from keystead.core.tokens.envelope import join_length_prefixed
 from keystead.errors import EndNotDue, NotAgreed
 from keystead.identifiers import ModuleId
 from keystead.primitives.digest import sha256
-from keystead.primitives.labels import Label
+from keystead.primitives.labels import DomainSeparationLabel
 from keystead.primitives.signatures import IdentityKey, verify
 
 
-class ExpiryConfirmation(msgspec.Struct, frozen=True, array_like=True):
+class DueDateConfirmation(msgspec.Struct, frozen=True, array_like=True):
     """A module's signed confirmation that, by its clock, a key's deletion or expiry date has passed."""
 
     domain: Bytes32
@@ -45,8 +45,8 @@ class ExpiryConfirmation(msgspec.Struct, frozen=True, array_like=True):
     signature: bytes
 
 
-EXPIRY_CONFIRMATION_CODEC: Final[DocumentCodec[ExpiryConfirmation]] = DocumentCodec(
-    ExpiryConfirmation, "keystead end due", 1
+DUE_DATE_CONFIRMATION_CODEC: Final[DocumentCodec[DueDateConfirmation]] = DocumentCodec(
+    DueDateConfirmation, "keystead end due", 1
 )
 
 
@@ -63,7 +63,7 @@ def get_latest_due_date(metadata: KeyMetadata, now: int) -> int:
     return max(past_dates)
 
 
-def sign_expiry_confirmation(
+def confirm_deletion_is_due(
     domain: bytes, key: VerifiedKeyRecord, now: int, member: ModuleId, identity: IdentityKey
 ) -> bytes:
     """Return this module's signed confirmation that a key, or its imported material, is due for deletion.
@@ -72,11 +72,11 @@ def sign_expiry_confirmation(
     """
     due_date = get_latest_due_date(key.metadata, now)
     digest = sha256(key.sealed)
-    signature = identity.sign(Label.END_DUE, _encode_signed_content(domain, digest, due_date, member))
-    return EXPIRY_CONFIRMATION_CODEC.encode(ExpiryConfirmation(domain, digest, due_date, member, signature))
+    signature = identity.sign(DomainSeparationLabel.END_DUE, _encode_signed_content(domain, digest, due_date, member))
+    return DUE_DATE_CONFIRMATION_CODEC.encode(DueDateConfirmation(domain, digest, due_date, member, signature))
 
 
-def verify_expiry_confirmation(
+def verify_deletion_is_due(
     state: DomainState, key: VerifiedKeyRecord, statement: bytes, member: ModuleId, now: int
 ) -> int:
     """Verify a second module's signed confirmation that a key, or its imported material, is due for deletion.
@@ -95,7 +95,7 @@ def verify_expiry_confirmation(
         return due_here
     if not statement:
         raise NotAgreed("a second security module must confirm that the scheduled deletion is due")
-    due_statement = EXPIRY_CONFIRMATION_CODEC.decode(statement)
+    due_statement = DUE_DATE_CONFIRMATION_CODEC.decode(statement)
     expected = (state.domain, sha256(key.sealed))
     # Stops a module from agreeing with itself, and stops the replay of a statement after the key has changed, for
     # example after its deletion was cancelled.
@@ -107,7 +107,7 @@ def verify_expiry_confirmation(
     author = state.members_by_id[ModuleId(due_statement.member)]
     verify(
         author.identity,
-        Label.END_DUE,
+        DomainSeparationLabel.END_DUE,
         _encode_signed_content(*expected, due_statement.due, author.id),
         due_statement.signature,
     )

@@ -20,7 +20,7 @@ from typing import Final, TypeAlias
 import msgspec
 
 from keystead.core.domain.state import DomainKeyEntry, DomainState, DroppedKey, SealingKeyRecord, SealingKeyStatus
-from keystead.core.keys.metadata import EXTERNAL_ORIGIN, HANDOVER_STARTED_MARKER, KeyMetadata, KeyVersion
+from keystead.core.keys.metadata import EXTERNAL_ORIGIN, MATERIAL_SENT_TO_OWNER_MARKER, KeyMetadata, KeyVersion
 from keystead.core.protocols.aws_json.extension import ShreddingStatus, SuspensionStatus
 from keystead.core.replication.shared import get_primary_to_notify_of_deletion
 from keystead.errors import RecordError, ServiceError
@@ -98,7 +98,7 @@ def compute_shredding_progress(
         )
         for version in metadata.all_versions
     }
-    holders = find_module_keys_with_access(state, chain.from_iterable(domain_keys_to_drop.values()))
+    holders = find_recipients_of_domain_keys(state, chain.from_iterable(domain_keys_to_drop.values()))
     found = {version: _get_known_domain_key(state, domain_key) for version, domain_key in token_domain_keys.items()}
     status = _get_shredding_status(metadata, domain_keys_to_drop, holders, awaited)
     return ShreddingProgress(status, found, domain_keys_to_drop, holders, awaited, given_up)
@@ -124,10 +124,12 @@ def find_domain_keys_that_sealed_material(
             entry for entry in state.dropped if entry.dropped_version > first.added_version
         ]
         first = min([*dropped_later, *state.domain_keys], key=_get_domain_version_when_added)
-    return list_domain_keys_between(state, DomainKeyId(first.id), *last)
+    return list_consecutive_domain_keys(state, DomainKeyId(first.id), *last)
 
 
-def list_domain_keys_between(state: DomainState, first: DomainKeyId, *last: DomainKeyId) -> tuple[KnownDomainKey, ...]:
+def list_consecutive_domain_keys(
+    state: DomainState, first: DomainKeyId, *last: DomainKeyId
+) -> tuple[KnownDomainKey, ...]:
     """Return a consecutive run of the domain's keys, oldest first.
 
     The run starts with the domain key ``first``. It ends with the newest of the domain keys that are passed as
@@ -153,7 +155,7 @@ def list_domain_keys_between(state: DomainState, first: DomainKeyId, *last: Doma
     return tuple(found)
 
 
-def find_module_keys_with_access(
+def find_recipients_of_domain_keys(
     state: DomainState, domain_keys: Iterable[KnownDomainKey]
 ) -> tuple[SealingKeyRecord, ...]:
     """Return every module public key to which one of these domain keys was ever encrypted, oldest first."""
@@ -161,7 +163,7 @@ def find_module_keys_with_access(
     return tuple(
         holder
         for holder in state.holders
-        if any(holder in state.list_sealing_keys_for_domain_key(key) for key in domain_key_ids)
+        if any(holder in state.list_recipients_of_domain_key(key) for key in domain_key_ids)
     )
 
 
@@ -220,8 +222,8 @@ def compute_suspension_progress(metadata: KeyMetadata, state: DomainState) -> Su
         for domain_key in find_domain_keys_that_sealed_material(metadata, version, state, last)
     }
     all_domain_keys = tuple(sorted(domain_keys, key=_get_domain_version_when_added))
-    holders = find_module_keys_with_access(state, all_domain_keys)
-    is_complete = metadata.suspended.lock != HANDOVER_STARTED_MARKER and are_domain_keys_destroyed(
+    holders = find_recipients_of_domain_keys(state, all_domain_keys)
+    is_complete = metadata.suspended.lock != MATERIAL_SENT_TO_OWNER_MARKER and are_domain_keys_destroyed(
         all_domain_keys, holders
     )
     return SuspensionProgress("SUSPEND_COMPLETE" if is_complete else "SUSPEND_PENDING", all_domain_keys, holders)

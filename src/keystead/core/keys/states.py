@@ -40,27 +40,27 @@ def allow_only_in_states(*allowed: KeyState) -> RejectingStates:
     )
 
 
-ANY_STATE_RULE: Final = allow_only_in_states(*KEY_STATES)
-CRYPTO_OPERATION_STATE_RULE: Final = allow_only_in_states("Enabled", "Updating")
+ALLOWED_IN_EVERY_KEY_STATE: Final = allow_only_in_states(*KEY_STATES)
+KEY_STATE_RULE_FOR_CRYPTOGRAPHY: Final = allow_only_in_states("Enabled", "Updating")
 """For operations that use key material."""
-METADATA_CHANGE_STATE_RULE: Final = allow_only_in_states(
+KEY_STATE_RULE_FOR_METADATA_UPDATES: Final = allow_only_in_states(
     "Enabled", "Disabled", "PendingImport", "Unavailable", "Creating", "Updating"
 )
 """For changes of a key's aliases, tags or description."""
-ENABLE_DISABLE_RULE: Final = allow_only_in_states("Enabled", "Disabled", "Unavailable")
+KEY_STATE_RULE_FOR_ENABLING_OR_DISABLING: Final = allow_only_in_states("Enabled", "Disabled", "Unavailable")
 """For EnableKey and DisableKey."""
-ROTATION_STATE_RULE: Final = allow_only_in_states("Enabled", "PendingImport", "Unavailable", "Updating")
+KEY_STATE_RULE_FOR_ROTATION: Final = allow_only_in_states("Enabled", "PendingImport", "Unavailable", "Updating")
 """For automatic rotation. Keys with imported material or in custom key stores cannot rotate automatically, but the
 operations' handlers check that, not this rule.
 """
-SCHEDULE_DELETION_RULE: Final[RejectingStates] = MappingProxyType(
+KEY_STATE_RULE_FOR_SCHEDULING_DELETION: Final[RejectingStates] = MappingProxyType(
     # Terraform's provider treats a key as deleted only if a repeated ScheduleKeyDeletion returns "is pending deletion".
     {
         **allow_only_in_states("Enabled", "Disabled", "PendingImport", "Unavailable", "Creating"),
         "PendingReplicaDeletion": "pending deletion",
     }
 )
-CANCEL_DELETION_RULE: Final[RejectingStates] = MappingProxyType(
+KEY_STATE_RULE_FOR_CANCELLING_DELETION: Final[RejectingStates] = MappingProxyType(
     dict.fromkeys(allow_only_in_states("PendingDeletion", "PendingReplicaDeletion"), "not pending deletion")
 )
 

@@ -14,12 +14,12 @@ from keystead.core.keys.record import KeyTokenChange, VerifiedKeyRecord
 from keystead.core.ports import Buffer
 from keystead.core.protocols.aws_json.shapes import DataKeyPairSpec
 from keystead.core.tokens.ciphertext_blob import CiphertextBlob
-from keystead.core.tokens.import_token import ImportClaims
+from keystead.core.tokens.import_token import KeyImportParameters
 from keystead.identifiers import DomainKeyId
 from keystead.primitives.secret import Secret
 
 
-class NewKeyToken(msgspec.Struct, frozen=True, gc=False):
+class NewEncryptedKeyMaterial(msgspec.Struct, frozen=True, gc=False):
     """New key material, encrypted under a domain key (a key token)."""
 
     change: KeyTokenChange
@@ -41,7 +41,7 @@ class WrappingKey(msgspec.Struct, frozen=True, gc=False):
 class ImportToken(msgspec.Struct, frozen=True, gc=False):
     """An opened import token; the caller wipes its private key."""
 
-    claims: ImportClaims
+    claims: KeyImportParameters
     private_key: Secret
 
 
@@ -97,21 +97,23 @@ class KeyHandoverService(Protocol):
     def encrypt_material_for_owner(self, key: VerifiedKeyRecord) -> KeyMaterialForOwner:
         """Encrypt the material of every key version, so that it can be given to the key's owner."""
 
-    def recompute_sealed_key(self, key: VerifiedKeyRecord) -> bytes:
+    def reproduce_material_sent_to_owner(self, key: VerifiedKeyRecord) -> bytes:
         """Return the encrypted key material again that HandOverKey has sent to the key's owner.
 
         A retried request therefore gets the same response. This works until ``discard_material_sent_to_owner`` is
         called.
         """
 
-    def discard_sealed_key(self, key: VerifiedKeyRecord) -> tuple[KeyTokenChange, ...]:
+    def discard_material_sent_to_owner(self, key: VerifiedKeyRecord) -> tuple[KeyTokenChange, ...]:
         """Discard Keystead's copy of the encrypted key material that HandOverKey has sent to the key's owner.
 
         Returns the data that the caller must store for each key version in place of the current data. The encrypted
         material cannot be reproduced from the new data.
         """
 
-    def restore_key_tokens(self, key: VerifiedKeyRecord, sealed_key: bytes) -> tuple[KeyTokenChange, ...]:
+    def restore_material_returned_by_owner(
+        self, key: VerifiedKeyRecord, sealed_key: bytes
+    ) -> tuple[KeyTokenChange, ...]:
         """Return usable key tokens, rebuilt from the encrypted material (``sealed_key``) that the owner sent back.
 
         Raises FormatError or SealError if that is not the material that was given out for this key.
@@ -133,7 +135,7 @@ class Vault(Protocol):
         """The domain key that seals new records."""
 
     @property
-    def handover(self) -> KeyHandoverService:
+    def key_handover_service(self) -> KeyHandoverService:
         """The interface for HandOverKey, which gives a key's encrypted material to its owner."""
 
     def make_encryptor(
@@ -147,7 +149,7 @@ class Vault(Protocol):
             RecordError: the record lacks the key material, or that material cannot be decrypted for this key.
         """
 
-    def reuse_derived_keys(self) -> AbstractContextManager[None]:
+    def cache_derived_keys_during_batch(self) -> AbstractContextManager[None]:
         """Use one derived AES key for all ciphertexts of a key version, until the ``with`` block ends.
 
         This is faster than deriving a key for each ciphertext, but anyone who sees the ciphertexts can tell that they
@@ -168,14 +170,14 @@ class Vault(Protocol):
     def generate_random(self, size: int) -> bytearray:
         """Return random bytes in a buffer that the caller wipes."""
 
-    def generate_key_token(self, metadata: KeyMetadata, version: int) -> NewKeyToken:
+    def generate_encrypted_key_material(self, metadata: KeyMetadata, version: int) -> NewEncryptedKeyMaterial:
         """Generate new key material, and return it encrypted under a domain key (as a key token).
 
         Raises:
             ServiceError: ThrottlingException if no pregenerated RSA key is available.
         """
 
-    def generate_wrapping_key(self, metadata: KeyMetadata, claims: ImportClaims) -> WrappingKey:
+    def generate_wrapping_key(self, metadata: KeyMetadata, claims: KeyImportParameters) -> WrappingKey:
         """Generate an RSA wrapping key for an import, and return its public key together with an import token.
 
         The import token is valid only for the KMS key that ``metadata`` describes. It contains ``claims``: the wrapping
@@ -202,7 +204,9 @@ class Vault(Protocol):
             ServiceError: ThrottlingException if the rate limit for validating RSA keys is exceeded.
         """
 
-    def seal_material(self, metadata: KeyMetadata, version: int, material: PlaintextMaterial) -> NewKeyToken:
+    def seal_material(
+        self, metadata: KeyMetadata, version: int, material: PlaintextMaterial
+    ) -> NewEncryptedKeyMaterial:
         """Encrypt imported or replicated key material under a domain key, and return the resulting key token."""
 
     def promote_pending_material(self, key: VerifiedKeyRecord, version: int) -> KeyTokenChange:
@@ -231,7 +235,7 @@ class Vault(Protocol):
             ServiceError: ThrottlingException if the rate limit for validating RSA keys is exceeded.
         """
 
-    def reinstate(self, key: VerifiedKeyRecord, lock_key: Secret) -> tuple[KeyTokenChange, ...]:
+    def reinstate_suspended_key(self, key: VerifiedKeyRecord, lock_key: Secret) -> tuple[KeyTokenChange, ...]:
         """Return usable key tokens for every version of a suspended key.
 
         Raises:

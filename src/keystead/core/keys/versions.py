@@ -8,7 +8,7 @@ from keystead.core.keys.metadata import DAY_MS, PENDING_VERSION_NUMBER, KeyMetad
 from keystead.core.keys.next_state import build_next_state
 from keystead.core.keys.record import KeyTokenChange, KeyTransaction, VerifiedKeyRecord
 from keystead.core.keys.states import get_effective_state, is_deleted_or_shredded
-from keystead.core.keys.vault import NewKeyToken, Vault
+from keystead.core.keys.vault import NewEncryptedKeyMaterial, Vault
 from keystead.errors import RecordError, RotationNotDue
 from keystead.primitives.digest import sha256
 
@@ -61,7 +61,7 @@ def _compute_next_rotation_date(metadata: KeyMetadata, now: int) -> int:
 
 
 def build_key_version(
-    new: NewKeyToken, now: int, kind: Literal["CREATED", "AUTOMATIC", "ON_DEMAND"], name: str = ""
+    new: NewEncryptedKeyMaterial, now: int, kind: Literal["CREATED", "AUTOMATIC", "ON_DEMAND"], name: str = ""
 ) -> KeyVersion:
     """Build the key version for a new key token. ``name`` is the caller's name for the material, if any."""
     return KeyVersion(
@@ -84,7 +84,7 @@ def generate_next_version(
     pending, so that every region can decrypt with it before any region encrypts with it.
     """
     number = PENDING_VERSION_NUMBER if metadata.replicas else metadata.newest_version.number + 1
-    new = vault.generate_key_token(metadata, number)
+    new = vault.generate_encrypted_key_material(metadata, number)
     version = build_key_version(new, now, kind, name)
     fields: dict[str, Any] = {"pending": version} if metadata.replicas else {"versions": (*metadata.versions, version)}
     return new.change, fields

@@ -24,7 +24,7 @@ INITIAL_DATE: Final = "Initial Date"
 LAST_CHANGE_DATE: Final = "Last Change Date"
 CRYPTOGRAPHIC_LENGTH: Final = "Cryptographic Length"
 LINK: Final = "Link"
-NAME: Final = "Name"
+NAME_ATTRIBUTE: Final = "Name"
 NEVER_EXTRACTABLE: Final = "Never Extractable"
 OBJECT_TYPE: Final = "Object Type"
 ORIGINAL_CREATION_DATE: Final = "Original Creation Date"
@@ -89,7 +89,7 @@ RULE_BY_ATTRIBUTE_NAME: Final = {
     DEACTIVATION_DATE: AttributeRule(ItemType.DATE_TIME, AttributeMutability.UNTIL_DEACTIVATED),
     PROCESS_START_DATE: AttributeRule(ItemType.DATE_TIME, AttributeMutability.UNTIL_DEACTIVATED),
     PROTECT_STOP_DATE: AttributeRule(ItemType.DATE_TIME, AttributeMutability.UNTIL_DEACTIVATED),
-    NAME: AttributeRule(ItemType.STRUCTURE, AttributeMutability.ALWAYS, is_repeatable=True),
+    NAME_ATTRIBUTE: AttributeRule(ItemType.STRUCTURE, AttributeMutability.ALWAYS, is_repeatable=True),
     LINK: AttributeRule(ItemType.STRUCTURE, AttributeMutability.ALWAYS, is_repeatable=True),
     CRYPTOGRAPHIC_PARAMETERS: AttributeRule(ItemType.STRUCTURE, AttributeMutability.ALWAYS, is_repeatable=True),
     "Object Group": AttributeRule(ItemType.TEXT_STRING, AttributeMutability.ALWAYS, is_repeatable=True),
@@ -126,14 +126,16 @@ class Attribute(msgspec.Struct, frozen=True, gc=False):
         expected = get_rule(name).type
         if expected not in {None, value.type}:
             raise KmipError(Reason.INVALID_FIELD, f"The attribute {name} cannot have the type {value.type.name}.")
-        if name == NAME:
+        if name == NAME_ATTRIBUTE:
             value.require(Tag.NAME_VALUE).as_text()
-        return cls(name, value, read_index(item))
+        return cls(name, value, read_attribute_index(item))
 
     def to_item(self) -> Item:
         """Return the Attribute structure."""
-        index = ttlv.integer(Tag.ATTRIBUTE_INDEX, self.index) if self.index else None
-        return ttlv.structure(Tag.ATTRIBUTE, ttlv.text(Tag.ATTRIBUTE_NAME, self.name), index, self.value)
+        index = ttlv.build_integer_item(Tag.ATTRIBUTE_INDEX, self.index) if self.index else None
+        return ttlv.build_structure_item(
+            Tag.ATTRIBUTE, ttlv.build_text_item(Tag.ATTRIBUTE_NAME, self.name), index, self.value
+        )
 
 
 def get_rule(name: str) -> AttributeRule:
@@ -155,7 +157,7 @@ def is_defined_in_version(name: str, version: Version) -> bool:
     return get_rule(name).since <= version
 
 
-def read_index(parent: Item) -> int:
+def read_attribute_index(parent: Item) -> int:
     """Return a structure's Attribute Index, which is 0 unless it is given."""
     index = parent.find(Tag.ATTRIBUTE_INDEX)
     return 0 if index is None else index.as_integer()
@@ -163,8 +165,8 @@ def read_index(parent: Item) -> int:
 
 def build_name_attribute(name: str) -> Attribute:
     """Return a Name attribute."""
-    name_type = ttlv.enumeration(Tag.NAME_TYPE, _UNINTERPRETED_TEXT_NAME_TYPE)
-    return Attribute.of(NAME, (ttlv.text(Tag.NAME_VALUE, name), name_type))
+    name_type = ttlv.build_enumeration_item(Tag.NAME_TYPE, _UNINTERPRETED_TEXT_NAME_TYPE)
+    return Attribute.of(NAME_ATTRIBUTE, (ttlv.build_text_item(Tag.NAME_VALUE, name), name_type))
 
 
 def find_value(attributes: Iterable[Attribute], name: str) -> Item | None:
@@ -177,11 +179,15 @@ def list_unique_names(attributes: Iterable[Attribute]) -> list[str]:
 
     The default names that PyKMIP gives to unnamed objects are left out.
     """
-    names = [attribute.value.require(Tag.NAME_VALUE).as_text() for attribute in attributes if attribute.name == NAME]
+    names = [
+        attribute.value.require(Tag.NAME_VALUE).as_text()
+        for attribute in attributes
+        if attribute.name == NAME_ATTRIBUTE
+    ]
     return [name for name in dict.fromkeys(names) if name not in _PYKMIP_DEFAULT_OBJECT_NAMES]
 
 
-def assign_index(new: Attribute, existing: Sequence[Attribute]) -> Attribute:
+def assign_attribute_index(new: Attribute, existing: Sequence[Attribute]) -> Attribute:
     """Return ``new`` with the next Attribute Index after those of the existing attributes of the same name.
 
     Raises KmipError if the attribute already exists and an object may have it only once.

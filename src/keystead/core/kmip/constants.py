@@ -172,7 +172,7 @@ class Padding(IntEnum):
     PKCS5 = 3
 
 
-class Usage(IntEnum):
+class CryptographicUsageMask(IntEnum):
     """The bits of the Cryptographic Usage Mask that Keystead enforces."""
 
     ENCRYPT = 4

@@ -13,12 +13,12 @@ from keystead.core.kmip import ttlv
 from keystead.core.kmip.attributes import (
     Attribute,
     AttributeMutability,
-    assign_index,
+    assign_attribute_index,
     find_value,
     get_rule,
     replace_values,
 )
-from keystead.core.kmip.constants import Algorithm, KeyFormat, ObjectType, Reason, State, Tag, Usage
+from keystead.core.kmip.constants import Algorithm, CryptographicUsageMask, KeyFormat, ObjectType, Reason, State, Tag
 from keystead.core.kmip.key_blocks import TAG_BY_OBJECT_TYPE, KeyBlock
 from keystead.core.kmip.objects import ObjectMetadata
 from keystead.core.kmip.ttlv import Item
@@ -96,7 +96,7 @@ def encode_new_aes_key_metadata(name: str, bits: int, now_seconds: int) -> bytes
         names.build_name_attribute(name),
         Attribute.of(names.CRYPTOGRAPHIC_ALGORITHM, Algorithm.AES),
         Attribute.of(names.CRYPTOGRAPHIC_LENGTH, bits),
-        Attribute.of(names.USAGE_MASK, Usage.ENCRYPT | Usage.DECRYPT),
+        Attribute.of(names.USAGE_MASK, CryptographicUsageMask.ENCRYPT | CryptographicUsageMask.DECRYPT),
         Attribute.of(names.STATE, State.ACTIVE),
         Attribute.of(names.ACTIVATION_DATE, now_seconds),
     )
@@ -128,7 +128,7 @@ def _assign_indexes(attributes: Iterable[Attribute]) -> tuple[Attribute, ...]:
     indexed: list[Attribute] = []
     latest: dict[str, list[Attribute]] = {}
     for attribute in attributes:
-        latest[attribute.name] = [assign_index(attribute, latest.get(attribute.name, []))]
+        latest[attribute.name] = [assign_attribute_index(attribute, latest.get(attribute.name, []))]
         indexed += latest[attribute.name]
     return tuple(indexed)
 
@@ -139,7 +139,7 @@ def _build_generated_key_metadata(object_type: ObjectType, attributes: Sequence[
     lengths = KEY_LENGTHS_BITS[_get_algorithm(block)]
     if block.length not in lengths:
         raise KmipError(Reason.INVALID_FIELD, f"The Cryptographic Length must be one of {lengths}, not {block.length}.")
-    generator = (ttlv.enumeration(Tag.RNG_ALGORITHM, _UNSPECIFIED_RNG_ALGORITHM),)
+    generator = (ttlv.build_enumeration_item(Tag.RNG_ALGORITHM, _UNSPECIFIED_RNG_ALGORITHM),)
     origin = Attribute.of(names.ORIGINAL_CREATION_DATE, now), Attribute.of(names.RANDOM_NUMBER_GENERATOR, generator)
     return ObjectMetadata(block, replace_values(attributes, *origin))
 

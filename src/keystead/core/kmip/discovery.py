@@ -20,11 +20,14 @@ def build_query_response(payload: Item, version: Version) -> list[Item]:
     fields = []
     if QueryFunction.OPERATIONS in functions:
         known = [operation for operation in Operation if _MIN_VERSION_BY_OPERATION.get(operation, V1_0) <= version]
-        fields += [ttlv.enumeration(Tag.OPERATION, operation) for operation in known]
+        fields += [ttlv.build_enumeration_item(Tag.OPERATION, operation) for operation in known]
     if QueryFunction.OBJECTS in functions:
-        fields += [ttlv.enumeration(Tag.OBJECT_TYPE, object_type) for object_type in ObjectType]
+        fields += [ttlv.build_enumeration_item(Tag.OBJECT_TYPE, object_type) for object_type in ObjectType]
     if QueryFunction.SERVER_INFORMATION in functions:
-        fields += [ttlv.text(Tag.VENDOR_IDENTIFICATION, _VENDOR), ttlv.structure(Tag.SERVER_INFORMATION)]
+        fields += [
+            ttlv.build_text_item(Tag.VENDOR_IDENTIFICATION, _VENDOR),
+            ttlv.build_structure_item(Tag.SERVER_INFORMATION),
+        ]
     return fields
 
 

@@ -12,13 +12,13 @@ from keystead.core.kmip import ttlv
 from keystead.core.kmip.constants import (
     Algorithm,
     CipherMode,
+    CryptographicUsageMask,
     KeyFormat,
     ObjectType,
     Padding,
     Reason,
     State,
     Tag,
-    Usage,
 )
 from keystead.core.kmip.messages import V1_4, Version
 from keystead.core.kmip.objects import ManagedObject
@@ -54,10 +54,10 @@ class _CipherParameters(msgspec.Struct, frozen=True, gc=False):
 
 def encrypt(payload: Item, key: ManagedObject, material: bytes, version: Version, randomness: Randomness) -> list[Item]:
     """Perform the KMIP Encrypt operation, and return the fields of its response."""
-    _require_key_usable_for(key, material, Usage.ENCRYPT)
+    _require_key_usable_for(key, material, CryptographicUsageMask.ENCRYPT)
     # MongoDB never activates its keys, so a pre-active key may encrypt unless it has a later Activation Date.
-    is_too_early = key.state is State.PRE_ACTIVE and key.has_date_passed(names.ACTIVATION_DATE) is False
-    if is_too_early or key.state > State.ACTIVE or key.has_date_passed(names.PROTECT_STOP_DATE):
+    is_too_early = key.state is State.PRE_ACTIVE and key.is_date_attribute_in_past(names.ACTIVATION_DATE) is False
+    if is_too_early or key.state > State.ACTIVE or key.is_date_attribute_in_past(names.PROTECT_STOP_DATE):
         raise KmipError(
             Reason.PERMISSION_DENIED, "The key's State, Activation Date or Protect Stop Date does not allow Encrypt."
         )
@@ -66,7 +66,11 @@ def encrypt(payload: Item, key: ManagedObject, material: bytes, version: Version
     if size > MAX_PLAINTEXT_BYTES:
         raise KmipError(Reason.INVALID_FIELD, f"Encrypt takes up to {MAX_PLAINTEXT_BYTES} bytes, not {size}.")
     is_iv_generated = parameters.has_random_iv and payload.find(Tag.IV_COUNTER_NONCE) is None
-    iv = randomness.token(_RANDOM_IV_BYTES[parameters.mode]) if is_iv_generated else _read_iv(payload, parameters)
+    iv = (
+        randomness.generate_bytes(_RANDOM_IV_BYTES[parameters.mode])
+        if is_iv_generated
+        else _read_iv(payload, parameters)
+    )
     tag = b""
     if parameters.mode is CipherMode.GCM:
         ciphertext, tag = kmip_keys.encrypt_gcm(material, iv, data, _read_additional_data(payload))
@@ -79,15 +83,15 @@ def encrypt(payload: Item, key: ManagedObject, material: bytes, version: Version
         Tag.AUTHENTICATED_ENCRYPTION_TAG: tag[: parameters.tag_bytes],
     }
     return [
-        ttlv.byte_string(Tag.DATA, ciphertext),
-        *[ttlv.byte_string(*field) for field in optional.items() if field[1]],
+        ttlv.build_byte_string_item(Tag.DATA, ciphertext),
+        *[ttlv.build_byte_string_item(*field) for field in optional.items() if field[1]],
     ]
 
 
 def decrypt(payload: Item, key: ManagedObject, material: bytes, version: Version) -> list[Item]:
     """Perform the KMIP Decrypt operation. A revoked key may still decrypt, so that existing data stays readable."""
-    _require_key_usable_for(key, material, Usage.DECRYPT)
-    if key.has_date_passed(names.PROCESS_START_DATE) is False:
+    _require_key_usable_for(key, material, CryptographicUsageMask.DECRYPT)
+    if key.is_date_attribute_in_past(names.PROCESS_START_DATE) is False:
         raise KmipError(Reason.PERMISSION_DENIED, "The key's Process Start Date has not been reached.")
     parameters, data = _read_parameters(payload, key, version), payload.require(Tag.DATA).as_bytes()
     iv = _read_iv(payload, parameters)
@@ -102,10 +106,10 @@ def decrypt(payload: Item, key: ManagedObject, material: bytes, version: Version
             plaintext = kmip_keys.decrypt_blocks(material, iv or None, data, padded=parameters.is_padded)
     except SealError:
         raise KmipError(Reason.CRYPTOGRAPHIC_FAILURE, "The data cannot be decrypted with this key.") from None
-    return [ttlv.byte_string(Tag.DATA, plaintext)]
+    return [ttlv.build_byte_string_item(Tag.DATA, plaintext)]
 
 
-def _require_key_usable_for(key: ManagedObject, material: bytes, usage: Usage) -> None:
+def _require_key_usable_for(key: ManagedObject, material: bytes, usage: CryptographicUsageMask) -> None:
     block, mask = key.description.block, key.find_value(names.USAGE_MASK)
     is_raw_key = block.object_type is ObjectType.SYMMETRIC_KEY and block.key_format is KeyFormat.RAW
     if not is_raw_key or len(material) not in AES_KEY_SIZES_BYTES:

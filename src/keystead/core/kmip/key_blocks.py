@@ -69,15 +69,19 @@ class KeyBlock(msgspec.Struct, frozen=True, gc=False):
 
         Its Key Value contains no attributes, because the KMIP client of Veeam fails if it does.
         """
-        block = ttlv.structure(
+        block = ttlv.build_structure_item(
             Tag.KEY_BLOCK,
-            ttlv.enumeration(Tag.KEY_FORMAT_TYPE, self.key_format),
-            ttlv.structure(Tag.KEY_VALUE, ttlv.byte_string(Tag.KEY_MATERIAL, material)),
-            None if self.algorithm is None else ttlv.enumeration(Tag.CRYPTOGRAPHIC_ALGORITHM, self.algorithm),
-            None if self.length is None else ttlv.integer(Tag.CRYPTOGRAPHIC_LENGTH, self.length),
+            ttlv.build_enumeration_item(Tag.KEY_FORMAT_TYPE, self.key_format),
+            ttlv.build_structure_item(Tag.KEY_VALUE, ttlv.build_byte_string_item(Tag.KEY_MATERIAL, material)),
+            None
+            if self.algorithm is None
+            else ttlv.build_enumeration_item(Tag.CRYPTOGRAPHIC_ALGORITHM, self.algorithm),
+            None if self.length is None else ttlv.build_integer_item(Tag.CRYPTOGRAPHIC_LENGTH, self.length),
         )
-        secret_type = None if self.secret_type is None else ttlv.enumeration(Tag.SECRET_DATA_TYPE, self.secret_type)
-        return ttlv.structure(TAG_BY_OBJECT_TYPE[self.object_type], secret_type, block)
+        secret_type = (
+            None if self.secret_type is None else ttlv.build_enumeration_item(Tag.SECRET_DATA_TYPE, self.secret_type)
+        )
+        return ttlv.build_structure_item(TAG_BY_OBJECT_TYPE[self.object_type], secret_type, block)
 
     def export(self, material: bytes, requested_format: Item | None) -> Item:
         """Return the object's TTLV structure in the requested key format, by default the one it was stored in.
@@ -112,9 +116,9 @@ class KeyBlock(msgspec.Struct, frozen=True, gc=False):
 
         Since KMIP 1.1, it also includes the key format.
         """
-        algorithm = ttlv.enumeration(Tag.HASHING_ALGORITHM, _SHA_256_ALGORITHM)
-        key_format = ttlv.enumeration(Tag.KEY_FORMAT_TYPE, self.key_format)
-        digest = ttlv.byte_string(Tag.DIGEST_VALUE, sha256(material))
+        algorithm = ttlv.build_enumeration_item(Tag.HASHING_ALGORITHM, _SHA_256_ALGORITHM)
+        key_format = ttlv.build_enumeration_item(Tag.KEY_FORMAT_TYPE, self.key_format)
+        digest = ttlv.build_byte_string_item(Tag.DIGEST_VALUE, sha256(material))
         fields = (algorithm, digest, key_format) if version > V1_0 else (algorithm, digest)
         return attributes.Attribute.of(attributes.DIGEST, fields)
 

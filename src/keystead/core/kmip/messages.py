@@ -16,8 +16,8 @@ MAX_BATCH_ITEMS: Final = 64
 RESPONSE_OVERHEAD_BYTES: Final = 88
 """Size of a response message without its batch items."""
 
-_SUCCESS_RESULT_STATUS: Final = ttlv.enumeration(Tag.RESULT_STATUS, 0)
-_FAILURE_RESULT_STATUS: Final = ttlv.enumeration(Tag.RESULT_STATUS, 1)
+_SUCCESS_RESULT_STATUS: Final = ttlv.build_enumeration_item(Tag.RESULT_STATUS, 0)
+_FAILURE_RESULT_STATUS: Final = ttlv.build_enumeration_item(Tag.RESULT_STATUS, 1)
 
 
 class Version(NamedTuple):
@@ -34,10 +34,10 @@ class Version(NamedTuple):
 
     def to_item(self) -> Item:
         """Return the Protocol Version structure."""
-        return ttlv.structure(
+        return ttlv.build_structure_item(
             Tag.PROTOCOL_VERSION,
-            ttlv.integer(Tag.PROTOCOL_VERSION_MAJOR, self.major),
-            ttlv.integer(Tag.PROTOCOL_VERSION_MINOR, self.minor),
+            ttlv.build_integer_item(Tag.PROTOCOL_VERSION_MAJOR, self.major),
+            ttlv.build_integer_item(Tag.PROTOCOL_VERSION_MINOR, self.minor),
         )
 
 
@@ -122,32 +122,34 @@ def _read_batch_item(item: Item) -> BatchItem:
 
 def encode_success(request: BatchItem, fields: Iterable[Item | None]) -> bytes:
     """Return the batch item with an operation's result."""
-    operation = ttlv.enumeration(Tag.OPERATION, request.operation)
-    payload = ttlv.structure(Tag.RESPONSE_PAYLOAD, *fields)
-    return ttlv.encode(ttlv.structure(Tag.BATCH_ITEM, operation, request.item_id, _SUCCESS_RESULT_STATUS, payload))
+    operation = ttlv.build_enumeration_item(Tag.OPERATION, request.operation)
+    payload = ttlv.build_structure_item(Tag.RESPONSE_PAYLOAD, *fields)
+    return ttlv.encode(
+        ttlv.build_structure_item(Tag.BATCH_ITEM, operation, request.item_id, _SUCCESS_RESULT_STATUS, payload)
+    )
 
 
 def encode_failure(request: BatchItem | None, error: KmipError, version: Version) -> bytes:
     """Return the batch item for a failed operation, or for a message that cannot be read if ``request`` is None."""
     is_unknown_reason = version < V1_4 and error.reason in {Reason.SENSITIVE, Reason.NOT_EXTRACTABLE}
-    item = ttlv.structure(
+    item = ttlv.build_structure_item(
         Tag.BATCH_ITEM,
-        None if request is None else ttlv.enumeration(Tag.OPERATION, request.operation),
+        None if request is None else ttlv.build_enumeration_item(Tag.OPERATION, request.operation),
         None if request is None else request.item_id,
         _FAILURE_RESULT_STATUS,
-        ttlv.enumeration(Tag.RESULT_REASON, Reason.PERMISSION_DENIED if is_unknown_reason else error.reason),
-        ttlv.text(Tag.RESULT_MESSAGE, error.message),
+        ttlv.build_enumeration_item(Tag.RESULT_REASON, Reason.PERMISSION_DENIED if is_unknown_reason else error.reason),
+        ttlv.build_text_item(Tag.RESULT_MESSAGE, error.message),
     )
     return ttlv.encode(item)
 
 
 def encode_response(version: Version, now_seconds: int, encoded_items: Sequence[bytes]) -> bytes:
     """Return a response message."""
-    header = ttlv.structure(
+    header = ttlv.build_structure_item(
         Tag.RESPONSE_HEADER,
         version.to_item(),
-        ttlv.date(Tag.TIME_STAMP, now_seconds),
-        ttlv.integer(Tag.BATCH_COUNT, len(encoded_items)),
+        ttlv.build_date_time_item(Tag.TIME_STAMP, now_seconds),
+        ttlv.build_integer_item(Tag.BATCH_COUNT, len(encoded_items)),
     )
     # The items are already encoded, because their sizes had to be checked one by one.
     content = b"".join([ttlv.encode(header), *encoded_items])

@@ -15,7 +15,7 @@ from keystead.core.kmip import ttlv
 from keystead.core.kmip.attributes import (
     Attribute,
     AttributeMutability,
-    assign_index,
+    assign_attribute_index,
     find_value,
     get_rule,
     replace_values,
@@ -31,7 +31,7 @@ _METADATA_STRUCTURE_TAG: Final = 0x540001
 _COMPROMISE_REASON_CODES: Final = (2, 3)
 """Key Compromise and CA Compromise."""
 _REVOCATION_REASON_CODES: Final = range(1, 8)
-_LAST_EDITABLE_STATE_BY_MUTABILITY: Final = {
+_LAST_STATE_THAT_ALLOWS_EDITING: Final = {
     AttributeMutability.UNTIL_ACTIVE: State.PRE_ACTIVE,
     AttributeMutability.UNTIL_DEACTIVATED: State.ACTIVE,
     AttributeMutability.ALWAYS: State.COMPROMISED,
@@ -49,7 +49,7 @@ class ObjectMetadata(msgspec.Struct, frozen=True, gc=False):
         """Serialize the metadata for storage; raises KmipError if it is too large."""
         fields = [attribute.to_item() for attribute in self.attributes]
         encoded = _FORMAT_VERSION + ttlv.encode(
-            ttlv.structure(_METADATA_STRUCTURE_TAG, self.block.to_item(b""), *fields)
+            ttlv.build_structure_item(_METADATA_STRUCTURE_TAG, self.block.to_item(b""), *fields)
         )
         if len(encoded) > MAX_METADATA_BYTES:
             problem = f"The object's attributes need {len(encoded)} bytes, but the limit is {MAX_METADATA_BYTES}."
@@ -92,15 +92,15 @@ class ManagedObject(msgspec.Struct, frozen=True, gc=False):
         """
         stored = self.find_value(names.STATE)
         state = State.PRE_ACTIVE if stored is None else State(stored.as_enumeration())
-        if self.has_date_passed(names.DEACTIVATION_DATE):
+        if self.is_date_attribute_in_past(names.DEACTIVATION_DATE):
             return max(state, State.DEACTIVATED)
-        return max(state, State.ACTIVE) if self.has_date_passed(names.ACTIVATION_DATE) else state
+        return max(state, State.ACTIVE) if self.is_date_attribute_in_past(names.ACTIVATION_DATE) else state
 
     def find_value(self, name: str) -> Item | None:
         """Return the value of a stored attribute."""
         return find_value(self.description.attributes, name)
 
-    def has_date_passed(self, name: str) -> bool | None:
+    def is_date_attribute_in_past(self, name: str) -> bool | None:
         """Return whether a date has been reached, or None if the object has no such date."""
         date = self.find_value(name)
         return None if date is None else date.as_date() <= self.now
@@ -172,7 +172,7 @@ class ManagedObject(msgspec.Struct, frozen=True, gc=False):
     def add_attribute(self, attribute: Attribute) -> tuple["ManagedObject", Attribute]:
         """Perform AddAttribute; return the changed object, and the new attribute with its index."""
         self._require_changeable(attribute.name)
-        added = assign_index(attribute, self.list_attributes())
+        added = assign_attribute_index(attribute, self.list_attributes())
         return self._with_attributes((*self.description.attributes, added)), added
 
     def modify_attribute(self, attribute: Attribute) -> tuple["ManagedObject", Attribute]:
@@ -197,11 +197,17 @@ class ManagedObject(msgspec.Struct, frozen=True, gc=False):
         if self.linked_identifier is None:
             return []
         is_private = self.description.block.object_type is ObjectType.PRIVATE_KEY
-        link_type = ttlv.enumeration(Tag.LINK_TYPE, LinkType.PUBLIC_KEY if is_private else LinkType.PRIVATE_KEY)
-        return [Attribute.of(names.LINK, (link_type, ttlv.text(Tag.LINKED_OBJECT_IDENTIFIER, self.linked_identifier)))]
+        link_type = ttlv.build_enumeration_item(
+            Tag.LINK_TYPE, LinkType.PUBLIC_KEY if is_private else LinkType.PRIVATE_KEY
+        )
+        return [
+            Attribute.of(
+                names.LINK, (link_type, ttlv.build_text_item(Tag.LINKED_OBJECT_IDENTIFIER, self.linked_identifier))
+            )
+        ]
 
     def _require_changeable(self, name: str) -> None:
-        last_state = _LAST_EDITABLE_STATE_BY_MUTABILITY.get(get_rule(name).access)
+        last_state = _LAST_STATE_THAT_ALLOWS_EDITING.get(get_rule(name).access)
         if last_state is None:
             raise KmipError(Reason.PERMISSION_DENIED, f"Clients cannot change the attribute {name}.")
         if self.state > last_state:

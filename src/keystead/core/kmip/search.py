@@ -75,7 +75,7 @@ class LocateQuery(msgspec.Struct, frozen=True, gc=False):
             fields = set(wanted.value.fields)
             return any(fields <= set(value.fields) for value in values)
         if kind is ItemType.DATE_TIME:  # two filters for the same date are a range
-            dates = _list_dates(self.filters, wanted.name)
+            dates = _list_dates_in_filters(self.filters, wanted.name)
             first, last = min(dates), max(dates)
             return any(first <= value.as_date() <= last for value in values)
         if wanted.name == names.USAGE_MASK:
@@ -83,7 +83,7 @@ class LocateQuery(msgspec.Struct, frozen=True, gc=False):
         return wanted.value in values
 
 
-def _list_dates(filters: Sequence[Attribute], name: str) -> list[int]:
+def _list_dates_in_filters(filters: Sequence[Attribute], name: str) -> list[int]:
     values = [wanted.value for wanted in filters if wanted.name == name]
     return [value.as_date() for value in values if value.type is ItemType.DATE_TIME]
 

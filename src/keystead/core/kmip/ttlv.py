@@ -138,37 +138,37 @@ class Item(msgspec.Struct, frozen=True, gc=False):
         return cast(bytes, self.require_type(ItemType.BYTE_STRING).value)
 
 
-def structure(tag: int, *fields: Item | None) -> Item:
+def build_structure_item(tag: int, *fields: Item | None) -> Item:
     """Build a TTLV item of type Structure from the fields that are not None."""
     return Item(tag, ItemType.STRUCTURE, tuple([field for field in fields if field is not None]))
 
 
-def integer(tag: int, value: int) -> Item:
+def build_integer_item(tag: int, value: int) -> Item:
     """Build a TTLV item of type Integer with this tag and value."""
     return Item(tag, ItemType.INTEGER, value)
 
 
-def enumeration(tag: int, value: int) -> Item:
+def build_enumeration_item(tag: int, value: int) -> Item:
     """Build a TTLV item of type Enumeration with this tag and value."""
     return Item(tag, ItemType.ENUMERATION, value)
 
 
-def boolean(tag: int, *, value: bool) -> Item:
+def build_boolean_item(tag: int, *, value: bool) -> Item:
     """Build a TTLV item of type Boolean with this tag and value."""
     return Item(tag, ItemType.BOOLEAN, int(value))
 
 
-def date(tag: int, seconds: int) -> Item:
+def build_date_time_item(tag: int, seconds: int) -> Item:
     """Build a TTLV item of type Date-Time with this tag, from seconds since the Unix epoch."""
     return Item(tag, ItemType.DATE_TIME, seconds)
 
 
-def text(tag: int, value: str) -> Item:
+def build_text_item(tag: int, value: str) -> Item:
     """Build a TTLV item of type Text String with this tag and value."""
     return Item(tag, ItemType.TEXT_STRING, value)
 
 
-def byte_string(tag: int, value: bytes) -> Item:
+def build_byte_string_item(tag: int, value: bytes) -> Item:
     """Build a TTLV item of type Byte String with this tag and value."""
     return Item(tag, ItemType.BYTE_STRING, value)
 

@@ -22,7 +22,7 @@ from keystead.core.objects.headers import (
 )
 from keystead.core.objects.requests import ObjectName, ObjectRequest
 from keystead.core.policy.condition_keys import ConditionValue
-from keystead.core.protocols.sigv4.s3 import PAYLOAD_HASH_HEADER, SignatureClaims
+from keystead.core.protocols.sigv4.s3 import PAYLOAD_HASH_HEADER, S3SignatureFields
 
 ALL_BUCKETS_ARN: Final = "arn:aws:s3:::*"
 """The resource of ``s3:ListAllMyBuckets``, as in Amazon S3."""
@@ -100,7 +100,7 @@ def list_required_permissions(
 
 
 def build_request_condition_values(
-    request: ObjectRequest, claims: SignatureClaims, now: int, *, secure: bool
+    request: ObjectRequest, claims: S3SignatureFields, now: int, *, secure: bool
 ) -> dict[str, ConditionValue]:
     """Return the condition keys that are the same for all permissions of a request."""
     return {
@@ -133,7 +133,7 @@ def build_permission_condition_values(
     return values
 
 
-def list_upload_condition_candidates(
+def list_conditions_inherited_from_upload(
     request: ObjectRequest, access: RequiredS3Permission, stored: Sequence[StoredDataKey]
 ) -> Iterator[dict[str, ConditionValue]]:
     """Yield the sets of condition keys that a request may inherit from its multipart upload.

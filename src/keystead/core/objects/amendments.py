@@ -18,11 +18,11 @@ from keystead.core.objects.key_encoding import encode_object_key
 from keystead.core.objects.requests import SYSTEM_BUCKET, ObjectName
 from keystead.primitives.digest import sha256
 
-METADATA_UPDATES_FORMAT_LEVEL: Final = 3
+MIN_FORMAT_LEVEL_FOR_METADATA_UPDATES: Final = 3
 """The first format level that has metadata update records."""
 METADATA_UPDATES_PREFIX: Final = "amendments/"
 """In the system bucket."""
-MAX_ENCRYPTED_DATA_KEY_COPIES: Final = 32
+MAX_DATA_KEY_COPIES_PER_OBJECT: Final = 32
 """Limit on the encrypted copies of an object's data key. Copies under earlier versions of the KMS key are kept, because
 a key database restored from a backup may lack the newest version.
 """
@@ -51,7 +51,7 @@ class ObjectMetadataUpdate(msgspec.Struct, frozen=True, array_like=True, gc=Fals
             for data_key in self.data_keys
             if data_key.key_arn == new.key_arn and data_key.material_version != new.material_version
         ]
-        return replace(self, data_keys=(new, *former[: MAX_ENCRYPTED_DATA_KEY_COPIES - 1]))
+        return replace(self, data_keys=(new, *former[: MAX_DATA_KEY_COPIES_PER_OBJECT - 1]))
 
 
 _codec: Final[StrictCodec[ObjectMetadataUpdate]] = StrictCodec(ObjectMetadataUpdate, "an amendment of a stored object")
@@ -60,20 +60,20 @@ decode_metadata_update: Final = _codec.decode
 """Raises FormatError."""
 
 
-def build_metadata_update_marker_path(bucket: str) -> str:
+def build_path_of_updated_bucket_marker(bucket: str) -> str:
     """Return the path of a flag object, which exists if the metadata of any object in this bucket has been updated."""
     return f"{SYSTEM_BUCKET}/amended/{bucket}"
 
 
-def build_metadata_update_path_prefix(name: ObjectName) -> str:
+def build_prefix_for_metadata_updates(name: ObjectName) -> str:
     """Return the path prefix of the metadata update records of an object key, or of a bucket if the key is empty."""
     digest = f"{sha256(encode_object_key(name.key).encode()).hex()}-" if name.key else ""
     return f"{SYSTEM_BUCKET}/{METADATA_UPDATES_PREFIX}{name.bucket}/{digest}"
 
 
-def build_metadata_update_path(name: ObjectName, envelope: str) -> str:
+def build_path_for_metadata_update(name: ObjectName, envelope: str) -> str:
     """Return the path of the record that stores later changes to an object's metadata.
 
     The path includes a hash of the object's encryption header (``envelope``), which is unique to each upload.
     """
-    return build_metadata_update_path_prefix(name) + sha256(envelope.encode()).hex()
+    return build_prefix_for_metadata_updates(name) + sha256(envelope.encode()).hex()

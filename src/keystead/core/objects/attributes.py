@@ -9,7 +9,7 @@ from keystead.core.objects.layout import Part
 from keystead.errors import ServiceError
 
 ATTRIBUTES_HEADER: Final = "x-amz-object-attributes"
-MAX_PARTS_HEADER: Final = "x-amz-max-parts"
+PARTS_PAGE_SIZE_HEADER: Final = "x-amz-max-parts"
 PART_MARKER_HEADER: Final = "x-amz-part-number-marker"
 PARTS_ATTRIBUTE: Final = "ObjectParts"
 _ATTRIBUTE_NAMES: Final = frozenset(("ETag", "Checksum", PARTS_ATTRIBUTE, "StorageClass", "ObjectSize"))
@@ -37,7 +37,7 @@ def render_attributes(
         values[PARTS_ATTRIBUTE] = _render_parts_page(
             parts,
             _parse_integer_header(headers, PART_MARKER_HEADER, 0),
-            min(_parse_integer_header(headers, MAX_PARTS_HEADER, _MAX_PARTS_PER_PAGE), _MAX_PARTS_PER_PAGE),
+            min(_parse_integer_header(headers, PARTS_PAGE_SIZE_HEADER, _MAX_PARTS_PER_PAGE), _MAX_PARTS_PER_PAGE),
         )
     values |= {"StorageClass": storage_class, "ObjectSize": size}
     requested = parse_requested_attributes(headers)

@@ -6,7 +6,12 @@ from xml.etree.ElementTree import Element
 
 from msgspec.structs import astuple, replace
 
-from keystead.core.objects.buckets import SETTINGS_FORMAT_LEVEL, Bucket, EncryptionRule, PublicAccessBlock
+from keystead.core.objects.buckets import (
+    MIN_FORMAT_LEVEL_FOR_BUCKET_SETTINGS,
+    Bucket,
+    EncryptionRule,
+    PublicAccessBlock,
+)
 from keystead.core.objects.documents import (
     XmlContent,
     build_malformed_xml_error,
@@ -15,9 +20,9 @@ from keystead.core.objects.documents import (
     parse_document,
 )
 from keystead.core.objects.headers import (
-    ENFORCED_OWNERSHIP,
+    ALL_S3_ENCRYPTION_ALGORITHMS,
+    BUCKET_OWNER_ENFORCED,
     OBJECT_OWNERSHIPS,
-    SERVER_SIDE_ENCRYPTIONS,
     check_encryption_algorithm,
     check_object_ownership,
 )
@@ -39,7 +44,7 @@ def change_setting(bucket: Bucket, operation: str, body: bytes, level: int) -> B
     Raises ServiceError if the setting is invalid, is unsupported, or cannot be stored until the upgrade is finished.
     """
     changed = SETTING_UPDATER_BY_OPERATION[operation](bucket, body)
-    if level >= SETTINGS_FORMAT_LEVEL:
+    if level >= MIN_FORMAT_LEVEL_FOR_BUCKET_SETTINGS:
         return changed
     if changed.public_access_block != bucket.public_access_block or (
         bucket.has_ownership_controls and not changed.has_ownership_controls
@@ -53,7 +58,7 @@ def _put_encryption(bucket: Bucket, body: bytes) -> Bucket:
     algorithm = rule.findtext("{*}ApplyServerSideEncryptionByDefault/{*}SSEAlgorithm", "")
     key = rule.findtext("{*}ApplyServerSideEncryptionByDefault/{*}KMSMasterKeyID", "").strip()
     blocked = {element.text or "" for element in rule.iterfind("{*}BlockedEncryptionTypes/{*}EncryptionType")}
-    if algorithm not in SERVER_SIDE_ENCRYPTIONS or not blocked <= _BLOCKED_ENCRYPTION_TYPES:
+    if algorithm not in ALL_S3_ENCRYPTION_ALGORITHMS or not blocked <= _BLOCKED_ENCRYPTION_TYPES:
         raise build_malformed_xml_error()
     check_encryption_algorithm(algorithm)
     if key and algorithm != "aws:kms":
@@ -123,7 +128,7 @@ def _put_ownership_controls(bucket: Bucket, body: bytes) -> Bucket:
 def _render_ownership_controls(bucket: Bucket) -> bytes:
     if not bucket.has_ownership_controls:
         raise ServiceError("OwnershipControlsNotFoundError", "The bucket ownership controls were not found")
-    return encode_document("OwnershipControls", {"Rule": {"ObjectOwnership": ENFORCED_OWNERSHIP}})
+    return encode_document("OwnershipControls", {"Rule": {"ObjectOwnership": BUCKET_OWNER_ENFORCED}})
 
 
 def _parse_only_rule(body: bytes) -> Element:

@@ -16,21 +16,21 @@ from keystead.core.policy.evaluation import STORAGE_KEY_ALIAS
 from keystead.core.ports import Randomness
 from keystead.errors import FormatError, SealError
 from keystead.identifiers import AccountId, Region, alias_arn
-from keystead.primitives.labels import Label
+from keystead.primitives.labels import DomainSeparationLabel
 from keystead.primitives.sealing import NONCE_BYTES, seal, unseal
 
 DEFAULT_KEY_ALIAS: Final = STORAGE_KEY_ALIAS
 """Alias of the key that the storage service creates when an account first needs one."""
-_FORMAT_SINGLE_KEY: Final = b"\x01"
+_FORMAT_BYTE_BEFORE_KEY_ROTATION: Final = b"\x01"
 """Format byte of a record that is encrypted under generation 1 of the bucket key, the only one that version 0.2 has."""
-_FORMAT_ROTATED_KEYS: Final = b"\x02"
-_MAX_OLD_SEALED_RECORDS_BYTES: Final = 32_768
+_FORMAT_BYTE_AFTER_KEY_ROTATION: Final = b"\x02"
+_MAX_BYTES_OF_OLD_RECORD_COPIES: Final = 32_768
 """Size limit for the copies of a record under former keys. It is needed because the whole record is sent to the
 authentication service with every request for the bucket.
 """
 _LEGACY_RECORD_FIELD_COUNT: Final = 6
 """Number of fields that a record has below ``MIN_DATA_FORMAT_FOR_BUCKET_SETTINGS``."""
-SETTINGS_FORMAT_LEVEL: Final = 4
+MIN_FORMAT_LEVEL_FOR_BUCKET_SETTINGS: Final = 4
 
 
 class EncryptionRule(msgspec.Struct, frozen=True, array_like=True):
@@ -102,24 +102,28 @@ def encrypt_bucket_record(bucket: Bucket, keys: SealingKeys, randomness: Randomn
     The result also includes the copies in ``previous`` that are encrypted under older keys. An installation restored
     from an older backup has only those keys, and must still be able to read the records in the object store.
     """
-    generation, nonce = keys[0].generation, randomness.token(NONCE_BYTES)
+    generation, nonce = keys[0].generation, randomness.generate_bytes(NONCE_BYTES)
     sealed = seal(
-        keys[0].secret, Label.BUCKET, nonce, _codec.encode(bucket), _build_associated_data(generation, bucket.name)
+        keys[0].secret,
+        DomainSeparationLabel.BUCKET,
+        nonce,
+        _codec.encode(bucket),
+        _build_associated_data(generation, bucket.name),
     )
     newest = _SealedBucketRecord(generation, nonce + sealed)
     if generation == 1:
-        return _FORMAT_SINGLE_KEY + newest.sealed
-    older, remaining_bytes = [], _MAX_OLD_SEALED_RECORDS_BYTES
-    for copy in _parse_sealed_copies(previous) if previous else ():
+        return _FORMAT_BYTE_BEFORE_KEY_ROTATION + newest.sealed
+    older, remaining_bytes = [], _MAX_BYTES_OF_OLD_RECORD_COPIES
+    for copy in _parse_encrypted_bucket_records(previous) if previous else ():
         remaining_bytes -= len(copy.sealed)
         if copy.generation < generation and remaining_bytes >= 0:
             older.append(copy)
-    return _FORMAT_ROTATED_KEYS + _copies_codec.encode((newest, *older))
+    return _FORMAT_BYTE_AFTER_KEY_ROTATION + _copies_codec.encode((newest, *older))
 
 
 def decrypt_bucket_record(sealed: bytes, name: str, keys: SealingKeys) -> Bucket:
     """Decrypt a bucket record; raises SealError or FormatError unless it is authentic and for this bucket."""
-    for generation, copy in _parse_sealed_copies(sealed):
+    for generation, copy in _parse_encrypted_bucket_records(sealed):
         # After a merge of the identity store, two keys can have one generation.
         secrets = [key.secret for key in keys if key.generation == generation]
         for secret in secrets:
@@ -127,7 +131,7 @@ def decrypt_bucket_record(sealed: bytes, name: str, keys: SealingKeys) -> Bucket
                 return _codec.decode(
                     unseal(
                         secret,
-                        Label.BUCKET,
+                        DomainSeparationLabel.BUCKET,
                         copy[:NONCE_BYTES],
                         copy[NONCE_BYTES:],
                         _build_associated_data(generation, name),
@@ -144,22 +148,22 @@ def reencrypt_bucket_record(sealed: bytes, name: str, keys: SealingKeys, randomn
     Returns empty bytes if the record already uses that key, or cannot be decrypted.
     """
     try:
-        if _parse_sealed_copies(sealed)[0].generation >= keys[0].generation:
+        if _parse_encrypted_bucket_records(sealed)[0].generation >= keys[0].generation:
             return b""
         return encrypt_bucket_record(decrypt_bucket_record(sealed, name, keys), keys, randomness, sealed)
     except (SealError, FormatError):
         return b""
 
 
-def _parse_sealed_copies(sealed: bytes) -> tuple[_SealedBucketRecord, ...]:
+def _parse_encrypted_bucket_records(sealed: bytes) -> tuple[_SealedBucketRecord, ...]:
     """Split a stored bucket record (owner, policy and settings) into its ciphertexts, newest first.
 
     The authentication service rotates the key that encrypts these records. Each ciphertext is under a different version
     of that key.
     """
-    if sealed[:1] == _FORMAT_SINGLE_KEY:
+    if sealed[:1] == _FORMAT_BYTE_BEFORE_KEY_ROTATION:
         return (_SealedBucketRecord(1, sealed[1:]),)
-    if sealed[:1] != _FORMAT_ROTATED_KEYS:
+    if sealed[:1] != _FORMAT_BYTE_AFTER_KEY_ROTATION:
         raise SealError("the bucket record has an unknown format")
     copies = _copies_codec.decode(sealed[1:])
     generations = [copy.generation for copy in copies]
@@ -171,5 +175,7 @@ def _parse_sealed_copies(sealed: bytes) -> tuple[_SealedBucketRecord, ...]:
 def _build_associated_data(generation: int, name: str) -> bytes:
     """Return the associated data for encrypting a bucket record: the encryption key's version and the bucket name."""
     return (
-        _FORMAT_SINGLE_KEY if generation == 1 else _FORMAT_ROTATED_KEYS + generation.to_bytes(4, "big")
+        _FORMAT_BYTE_BEFORE_KEY_ROTATION
+        if generation == 1
+        else _FORMAT_BYTE_AFTER_KEY_ROTATION + generation.to_bytes(4, "big")
     ) + name.encode()

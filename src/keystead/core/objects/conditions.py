@@ -101,7 +101,7 @@ CONDITION_KEY_SOURCES: Final[Mapping[str, ConditionValueSource]] = {
 """The supported condition keys in lower case, and the source of each. A key that ends with a slash is a prefix, which a
 tag key follows.
 """
-_S3_KEY_PREFIX: Final = "s3:"
+_S3_CONDITION_KEY_PREFIX: Final = "s3:"
 
 
 def list_policy_condition_keys(document: PolicyDocument) -> tuple[str, ...]:
@@ -109,14 +109,20 @@ def list_policy_condition_keys(document: PolicyDocument) -> tuple[str, ...]:
     found = [
         key
         for statement in document.statements
-        for key in _list_statement_keys(statement, variables=document.supports_variables)
+        for key in _list_condition_keys_in_statement(statement, variables=document.supports_variables)
     ]
     return tuple(dict.fromkeys(found))
 
 
-def find_unsupported_condition_keys(document: PolicyDocument, service: str = _S3_KEY_PREFIX) -> tuple[str, ...]:
+def find_unsupported_condition_keys(
+    document: PolicyDocument, service: str = _S3_CONDITION_KEY_PREFIX
+) -> tuple[str, ...]:
     """Return the condition keys with this service prefix that a policy uses and that S3 requests do not support."""
-    return tuple(key for key in list_policy_condition_keys(document) if key.startswith(service) and not _is_known(key))
+    return tuple(
+        key
+        for key in list_policy_condition_keys(document)
+        if key.startswith(service) and not _is_supported_condition_key(key)
+    )
 
 
 def require_supported_condition_keys(document: PolicyDocument) -> None:
@@ -139,53 +145,61 @@ def fail_closed_on_unsupported_keys(document: PolicyDocument) -> PolicyDocument:
     variables = document.supports_variables
 
     def restrict(statement: Statement) -> Statement:
-        if not _has_unknown_key(_list_statement_keys(statement, variables=variables), unknown):
+        if not _has_unsupported_condition_key(
+            _list_condition_keys_in_statement(statement, variables=variables), unknown
+        ):
             return statement
         if statement.effect is Effect.ALLOW:
             return replace(statement, actions=None)  # which matches no request
-        return _strip_unknown_keys_from_deny(statement, unknown, variables=variables)
+        return _broaden_deny_with_unsupported_keys(statement, unknown, variables=variables)
 
     return replace(document, statements=tuple([restrict(statement) for statement in document.statements]))
 
 
-def _strip_unknown_keys_from_deny(statement: Statement, unknown: tuple[str, ...], *, variables: bool) -> Statement:
+def _broaden_deny_with_unsupported_keys(
+    statement: Statement, unknown: tuple[str, ...], *, variables: bool
+) -> Statement:
     """Return a Deny statement that no longer depends on unsupported condition keys.
 
     Conditions that use such a key are removed. If a policy variable in ``Resource`` uses one, the resource becomes
     ``*``.
     """
     resources = statement.resources
-    if resources is not None and _has_unknown_key(_list_variable_keys(resources.texts, variables=variables), unknown):
+    if resources is not None and _has_unsupported_condition_key(
+        _list_condition_keys_in_variables(resources.texts, variables=variables), unknown
+    ):
         resources = PolicyElementValues(("*",))
     kept = [
         condition
         for condition in statement.conditions
-        if not _has_unknown_key(_list_keys_of_condition(condition, variables=variables), unknown)
+        if not _has_unsupported_condition_key(
+            _list_condition_keys_in_condition(condition, variables=variables), unknown
+        )
     ]
     return replace(statement, resources=resources, conditions=tuple(kept))
 
 
-def _is_known(key: str) -> bool:
+def _is_supported_condition_key(key: str) -> bool:
     name, slash, _ = key.partition("/")
     return name + slash in CONDITION_KEY_SOURCES
 
 
-def _has_unknown_key(keys: Iterable[str], unknown: tuple[str, ...]) -> bool:
+def _has_unsupported_condition_key(keys: Iterable[str], unknown: tuple[str, ...]) -> bool:
     return any(key in unknown for key in keys)
 
 
-def _list_statement_keys(statement: Statement, *, variables: bool) -> list[str]:
+def _list_condition_keys_in_statement(statement: Statement, *, variables: bool) -> list[str]:
     """Return the condition keys in conditions and variables of a statement."""
     resources = statement.resources.texts if statement.resources else ()
-    found = _list_variable_keys(resources, variables=variables)
+    found = _list_condition_keys_in_variables(resources, variables=variables)
     for condition in statement.conditions:
-        found += _list_keys_of_condition(condition, variables=variables)
+        found += _list_condition_keys_in_condition(condition, variables=variables)
     return found
 
 
-def _list_keys_of_condition(condition: Condition, *, variables: bool) -> list[str]:
-    return [fold_case(condition.key), *_list_variable_keys(condition.values, variables=variables)]
+def _list_condition_keys_in_condition(condition: Condition, *, variables: bool) -> list[str]:
+    return [fold_case(condition.key), *_list_condition_keys_in_variables(condition.values, variables=variables)]
 
 
-def _list_variable_keys(texts: Iterable[str], *, variables: bool) -> list[str]:
+def _list_condition_keys_in_variables(texts: Iterable[str], *, variables: bool) -> list[str]:
     return [variable.key for variable in find_variables(texts, variables=variables)]

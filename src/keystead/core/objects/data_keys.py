@@ -15,7 +15,7 @@ from keystead.core.objects.documents import encode_document, parse_document
 from keystead.core.tokens.ciphertext_blob import decode_any_blob
 from keystead.errors import FormatError, ServiceError
 from keystead.identifiers import AccountId, Region, key_arn
-from keystead.primitives.labels import Label
+from keystead.primitives.labels import DomainSeparationLabel
 
 ENVELOPE_HEADER: Final = "x-amz-meta-keystead"
 DATA_KEY_TAG: Final = "keystead"
@@ -81,13 +81,13 @@ class EnvelopeMetadata(msgspec.Struct, frozen=True, gc=False):
         return b64encode(_sealed_envelope_codec.encode((2, self.data_key, self.seal, self.empty_headers))).decode()
 
     @property
-    def label(self) -> Label:
+    def label(self) -> DomainSeparationLabel:
         """The domain separation label for encrypting the object's content.
 
         Objects with authenticated headers use a different label. If an attacker removes the headers' authentication
         tag, the content therefore no longer decrypts.
         """
-        return Label.OBJECT_DESCRIBED if self.seal else Label.OBJECT
+        return DomainSeparationLabel.OBJECT_DESCRIBED if self.seal else DomainSeparationLabel.OBJECT
 
 
 def decode_data_key(text: str | bytes) -> StoredDataKey:

@@ -106,7 +106,7 @@ def encode_authenticated_headers(headers: Mapping[str, str]) -> bytes:
     return _header_pairs_codec.encode(kept)
 
 
-def list_empty_metadata_headers(headers: Mapping[str, str]) -> tuple[str, ...]:
+def list_metadata_names_with_empty_value(headers: Mapping[str, str]) -> tuple[str, ...]:
     """Return the names of the user metadata headers whose value is empty."""
     metadata = [
         (name, value.strip(" \t")) for name, value in sorted(headers.items()) if name.startswith(_USER_METADATA_PREFIX)

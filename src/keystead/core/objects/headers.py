@@ -8,7 +8,7 @@ import re
 from collections.abc import Iterable, Mapping
 from typing import Final
 
-from keystead.core.objects.attributes import ATTRIBUTES_HEADER, MAX_PARTS_HEADER, PART_MARKER_HEADER
+from keystead.core.objects.attributes import ATTRIBUTES_HEADER, PART_MARKER_HEADER, PARTS_PAGE_SIZE_HEADER
 from keystead.errors import ServiceError
 
 AMZ_HEADER_PREFIX: Final = "x-amz-"
@@ -29,7 +29,9 @@ _OPERATIONS_BY_HEADER: Final[Mapping[str, frozenset[str]]] = {
     ENCRYPTION_HEADER: _CREATE_OPERATIONS,
     KMS_KEY_HEADER: _CREATE_OPERATIONS | {"RewrapObject"},
     OBJECT_SIZE_HEADER: frozenset({"CompleteMultipartUpload"}),
-    **dict.fromkeys((ATTRIBUTES_HEADER, MAX_PARTS_HEADER, PART_MARKER_HEADER), frozenset({"GetObjectAttributes"})),
+    **dict.fromkeys(
+        (ATTRIBUTES_HEADER, PARTS_PAGE_SIZE_HEADER, PART_MARKER_HEADER), frozenset({"GetObjectAttributes"})
+    ),
     OWNERSHIP_HEADER: frozenset({"CreateBucket"}),
     "x-amz-bucket-object-lock-enabled": frozenset({"CreateBucket"}),
     "x-amz-copy-source-if-match": _COPY_OPERATIONS,
@@ -78,10 +80,10 @@ _ALWAYS_ACCEPTED_HEADERS: Final = frozenset(
 """Headers that every operation honors, and headers that clients add but that restrict nothing here."""
 _CHECKSUM_PREFIX: Final = "x-amz-checksum-"
 _ENCRYPTION_ALGORITHMS: Final = ("aws:kms", "AES256")
-SERVER_SIDE_ENCRYPTIONS: Final = (*_ENCRYPTION_ALGORITHMS, "aws:kms:dsse", "aws:fsx", "aws:backup")
+ALL_S3_ENCRYPTION_ALGORITHMS: Final = (*_ENCRYPTION_ALGORITHMS, "aws:kms:dsse", "aws:fsx", "aws:backup")
 """All that Amazon S3 knows, including the unsupported ones."""
-ENFORCED_OWNERSHIP: Final = "BucketOwnerEnforced"
-OBJECT_OWNERSHIPS: Final = (ENFORCED_OWNERSHIP, "BucketOwnerPreferred", "ObjectWriter")
+BUCKET_OWNER_ENFORCED: Final = "BucketOwnerEnforced"
+OBJECT_OWNERSHIPS: Final = (BUCKET_OWNER_ENFORCED, "BucketOwnerPreferred", "ObjectWriter")
 OWNER_ONLY_ACLS: Final = ("private", "bucket-owner-full-control", "bucket-owner-read")
 """Canned ACLs that grant nothing to anyone but the owner."""
 _ACLS_GRANTING_ACCESS_TO_OTHERS: Final = (
@@ -121,7 +123,7 @@ def check_headers(operation: str, headers: Mapping[str, str]) -> None:
     _check_write_condition(operation, headers.get("if-none-match", "*"))
     _check_storage_class(headers.get(STORAGE_CLASS_HEADER, "STANDARD"))
     check_encryption_algorithm(headers.get(ENCRYPTION_HEADER, _ENCRYPTION_ALGORITHMS[0]))
-    check_object_ownership(headers.get(OWNERSHIP_HEADER, ENFORCED_OWNERSHIP))
+    check_object_ownership(headers.get(OWNERSHIP_HEADER, BUCKET_OWNER_ENFORCED))
     _check_canned_acl(headers.get(ACL_HEADER, OWNER_ONLY_ACLS[0]))
     for name in _DIRECTIVE_HEADERS:
         if headers.get(name, "COPY").upper() not in ("COPY", "REPLACE"):
@@ -136,15 +138,17 @@ def check_encryption_algorithm(name: str) -> None:
     The error code is NotImplemented for Amazon S3's other algorithms, and InvalidArgument for an unknown name.
     """
     if name not in _ENCRYPTION_ALGORITHMS:
-        code = "NotImplemented" if name in SERVER_SIDE_ENCRYPTIONS else "InvalidArgument"
+        code = "NotImplemented" if name in ALL_S3_ENCRYPTION_ALGORITHMS else "InvalidArgument"
         raise ServiceError(code, f"Server-side encryption must be aws:kms or AES256, not {name}.")
 
 
 def check_object_ownership(name: str) -> None:
     """Raise ServiceError NotImplemented for a setting that enables ACLs, InvalidArgument for an unknown one."""
-    if name != ENFORCED_OWNERSHIP:
+    if name != BUCKET_OWNER_ENFORCED:
         code = "NotImplemented" if name in OBJECT_OWNERSHIPS else "InvalidArgument"
-        raise ServiceError(code, f"Buckets have no ACLs, so object ownership must be {ENFORCED_OWNERSHIP}, not {name}.")
+        raise ServiceError(
+            code, f"Buckets have no ACLs, so object ownership must be {BUCKET_OWNER_ENFORCED}, not {name}."
+        )
 
 
 def _check_write_condition(operation: str, if_none_match: str) -> None:

@@ -12,9 +12,9 @@ from keystead.errors import FormatError, ServiceError
 
 MAX_STORED_NAME_BYTES: Final = 1024
 """The longest name that every object store accepts."""
-_ESCAPES: Final[Mapping[str, str]] = {".": ".1", "/": ".2", "[": "[1", "\\": "[2"}
-_ESCAPE_TABLE: Final = str.maketrans(dict(_ESCAPES))
-_UNESCAPES: Final = {code: character for character, code in _ESCAPES.items()}
+_ESCAPE_SEQUENCE_BY_CHARACTER: Final[Mapping[str, str]] = {".": ".1", "/": ".2", "[": "[1", "\\": "[2"}
+_ESCAPE_TABLE: Final = str.maketrans(dict(_ESCAPE_SEQUENCE_BY_CHARACTER))
+_CHARACTER_BY_ESCAPE_SEQUENCE: Final = {code: character for character, code in _ESCAPE_SEQUENCE_BY_CHARACTER.items()}
 _ESCAPE_CHARACTERS: Final = (".", "[")
 MAX_UNICODE_CHARACTER: Final = "\U0010ffff"
 """Appended to a prefix to continue a listing after all names with that prefix."""
@@ -40,8 +40,8 @@ def decode_object_key(name: str) -> str:
     while start < len(name):
         size = 2 if name[start] in _ESCAPE_CHARACTERS else 1
         code = name[start : start + size]
-        if size == 2 and code not in _UNESCAPES:  # noqa: PLR2004 - an escape sequence
+        if size == 2 and code not in _CHARACTER_BY_ESCAPE_SEQUENCE:  # noqa: PLR2004 - an escape sequence
             raise FormatError("the stored name has an invalid escape sequence")
-        parts.append(_UNESCAPES.get(code, code))
+        parts.append(_CHARACTER_BY_ESCAPE_SEQUENCE.get(code, code))
         start += size
     return "".join(parts)

@@ -27,7 +27,7 @@ DEFAULT_KEY_MATERIAL_ID: Final = "first"
 """A fixed ID for the default key's first material, so that a repeated request does not create a second one."""
 
 
-class KeyRequest(msgspec.Struct, frozen=True, array_like=True, gc=False):
+class KmsApiRequest(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """A request to AWS KMS."""
 
     action: str
@@ -41,7 +41,7 @@ def format_via_service_name(region: Region) -> str:
 
 def build_key_requests(
     request: ObjectRequest, bucket: Bucket | None, stored: Sequence[StoredDataKey]
-) -> tuple[KeyRequest, ...]:
+) -> tuple[KmsApiRequest, ...]:
     """Return the KMS requests that an S3 request needs, in order.
 
     ``stored`` lists the encrypted data keys that the request uses: first the copy source's, then the target's. An empty
@@ -50,7 +50,7 @@ def build_key_requests(
     """
     use, target, source = request.operation.key_use, request.target, request.source
     if use is KmsKeyRequirement.PARTS:
-        use = KmsKeyRequirement.READ if _needs_manifest(request) else KmsKeyRequirement.NONE
+        use = KmsKeyRequirement.READ if _needs_part_sizes(request) else KmsKeyRequirement.NONE
     if bucket is None or use is KmsKeyRequirement.NONE or not (stored or use is KmsKeyRequirement.NEW):
         return ()
     objects = (
@@ -82,14 +82,14 @@ def build_key_requests(
     return (reencrypt, build_decrypt_request(source, stored[0]))
 
 
-def build_decrypt_request(name: ObjectName, data_key: StoredDataKey) -> KeyRequest:
+def build_decrypt_request(name: ObjectName, data_key: StoredDataKey) -> KmsApiRequest:
     """Return the request to decrypt the data key of an object."""
     return _build_request(
         "Decrypt", CiphertextBlob=data_key.encrypted, EncryptionContext=_build_encryption_context(name)
     )
 
 
-def _needs_manifest(request: ObjectRequest) -> bool:
+def _needs_part_sizes(request: ObjectRequest) -> bool:
     """Whether a HeadObject or GetObjectAttributes request asks about the parts of a multipart object.
 
     The list of parts is encrypted, so such a request needs the object's data key.
@@ -126,7 +126,7 @@ def build_default_key_policy(bucket: Bucket) -> str:
     return json.encode({"Version": "2012-10-17", "Statement": statements}).decode()
 
 
-def build_default_key_request(bucket: Bucket) -> KeyRequest:
+def build_default_key_request(bucket: Bucket) -> KmsApiRequest:
     """Return the KMS request that creates an account's default storage key, on behalf of the bucket's owner.
 
     Call this after a request failed because its KMS key does not exist. If the bucket is configured with a different
@@ -147,5 +147,5 @@ def _build_encryption_context(name: ObjectName) -> dict[str, str]:
     return {ENCRYPTION_CONTEXT_KEY: name.arn}
 
 
-def _build_request(action: str, **members: object) -> KeyRequest:
-    return KeyRequest(action, json.encode(members))
+def _build_request(action: str, **members: object) -> KmsApiRequest:
+    return KmsApiRequest(action, json.encode(members))

@@ -36,7 +36,7 @@ _FIXED_OVERHEAD_BYTES: Final = 160
 _MANIFEST_ENTRY: Final = Struct(">HQ")
 """Number and size of a part."""
 MANIFEST_LENGTH_FIELD: Final = Struct(">I")
-_MAX_SIZE_ITERATIONS: Final = 8
+_MAX_STEPS_TO_COMPUTE_PLAINTEXT_SIZE: Final = 8
 
 
 def count_segments(size: int) -> int:
@@ -76,7 +76,9 @@ def compute_plaintext_size(stored: int) -> int | None:
     Returns None if no plaintext encrypts to exactly ``stored`` bytes.
     """
     size = stored - _compute_overhead(0)
-    for _ in range(_MAX_SIZE_ITERATIONS):  # the overhead is a four-thousandth of the size, so this converges quickly
+    for _ in range(
+        _MAX_STEPS_TO_COMPUTE_PLAINTEXT_SIZE
+    ):  # the overhead is a four-thousandth of the size, so this converges quickly
         if size < 0:
             return None
         closer = stored - _compute_overhead(size)

@@ -15,7 +15,7 @@ from keystead.errors import ServiceError
 
 _SIZE_FILTER_ELEMENTS: Final = ("ObjectSizeGreaterThan", "ObjectSizeLessThan")
 _MAX_RULE_ID_CHARACTERS: Final = 255
-_DELETION_DAYS_PATHS: Final = (
+_XPATHS_OF_DAYS_UNTIL_DELETION: Final = (
     "{*}Expiration/{*}Days",
     "{*}NoncurrentVersionExpiration/{*}NoncurrentDays",
     "{*}AbortIncompleteMultipartUpload/{*}DaysAfterInitiation",
@@ -51,7 +51,7 @@ def check_lifecycle_rules(document: bytes) -> None:
         seen.add(rule_id)
         if status not in ("Enabled", "Disabled"):
             raise ServiceError("MalformedXML", "The Status of each lifecycle rule must be Enabled or Disabled.")
-        for days in [element for path in _DELETION_DAYS_PATHS for element in rule.iterfind(path)]:
+        for days in [element for path in _XPATHS_OF_DAYS_UNTIL_DELETION for element in rule.iterfind(path)]:
             if _POSITIVE_INTEGER_PATTERN.fullmatch(days.text or "") is None:
                 raise ServiceError("InvalidArgument", f"{get_local_name(days)} in a rule must be a positive integer.")
 
@@ -86,7 +86,7 @@ def _list_enabled_rules(document: bytes) -> list[Element]:
     return [rule for rule in rules if rule.findtext("{*}Status") != "Disabled"]
 
 
-def to_store_rules(document: bytes) -> bytes:
+def translate_rules_for_object_store(document: bytes) -> bytes:
     """Translate a client's lifecycle rules for the object store.
 
     Raises ServiceError NotImplemented for a transition to an archive storage class, from which objects could not be
@@ -97,7 +97,7 @@ def to_store_rules(document: bytes) -> bytes:
     return _translate_rules(document, encode_key_prefix, layout.compute_object_size)
 
 
-def to_client_rules(document: bytes) -> bytes:
+def translate_rules_for_client(document: bytes) -> bytes:
     """Translate the object store's lifecycle rules back to those that the client sent."""
     return _translate_rules(document, decode_object_key, lambda size: layout.compute_plaintext_size(size) or 0)
 

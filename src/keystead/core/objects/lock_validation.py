@@ -23,7 +23,7 @@ def check_versioning_configuration(document: bytes) -> None:
     status = root.findtext("{*}Status")
     if status is None:
         raise ServiceError("IllegalVersioningConfigurationException", "The Versioning element must be specified")
-    _require_choice("Status", status, ("Enabled", "Suspended"), "MalformedXML")
+    _require_allowed_value("Status", status, ("Enabled", "Suspended"), "MalformedXML")
     if root.findtext("{*}MfaDelete", "Disabled") != "Disabled":
         raise ServiceError("NotImplemented", "MFA delete is not supported. Omit MfaDelete, or set it to Disabled.")
 
@@ -31,10 +31,10 @@ def check_versioning_configuration(document: bytes) -> None:
 def check_lock_configuration(document: bytes) -> None:
     """Raise ServiceError for an invalid body of PutObjectLockConfiguration."""
     root = parse_document(document)
-    _require_choice("ObjectLockEnabled", root.findtext("{*}ObjectLockEnabled"), ("Enabled",), "MalformedXML")
+    _require_allowed_value("ObjectLockEnabled", root.findtext("{*}ObjectLockEnabled"), ("Enabled",), "MalformedXML")
     if (rule := root.find("{*}Rule")) is None:
         return
-    _require_choice("Mode", rule.findtext("{*}DefaultRetention/{*}Mode"), _RETENTION_MODES, "MalformedXML")
+    _require_allowed_value("Mode", rule.findtext("{*}DefaultRetention/{*}Mode"), _RETENTION_MODES, "MalformedXML")
     periods = [
         (unit, element.text or "")
         for unit in _MAX_DEFAULT_RETENTION_BY_UNIT
@@ -53,26 +53,30 @@ def check_retention(document: bytes, now: int) -> None:
     root = parse_document(document)
     mode, until = root.findtext("{*}Mode"), root.findtext("{*}RetainUntilDate")
     if mode or until:
-        _require_choice("Mode", mode, _RETENTION_MODES, "MalformedXML")
+        _require_allowed_value("Mode", mode, _RETENTION_MODES, "MalformedXML")
         _require_future_date("RetainUntilDate", until or "", now, "MalformedXML")
 
 
 def check_legal_hold(document: bytes) -> None:
     """Raise ServiceError for an invalid body of PutObjectLegalHold."""
-    _require_choice("Status", parse_document(document).findtext("{*}Status"), _LEGAL_HOLD_STATUSES, "MalformedXML")
+    _require_allowed_value(
+        "Status", parse_document(document).findtext("{*}Status"), _LEGAL_HOLD_STATUSES, "MalformedXML"
+    )
 
 
 def check_lock_headers(headers: Mapping[str, str], now: int) -> None:
     """Raise ServiceError InvalidArgument for invalid Object Lock headers of a new object."""
-    _require_choice(_LEGAL_HOLD_HEADER, headers.get(_LEGAL_HOLD_HEADER, "OFF"), _LEGAL_HOLD_STATUSES, "InvalidArgument")
+    _require_allowed_value(
+        _LEGAL_HOLD_HEADER, headers.get(_LEGAL_HOLD_HEADER, "OFF"), _LEGAL_HOLD_STATUSES, "InvalidArgument"
+    )
     if (_MODE_HEADER in headers) != (_RETAIN_UNTIL_HEADER in headers):
         raise ServiceError("InvalidArgument", f"{_RETAIN_UNTIL_HEADER} and {_MODE_HEADER} must both be supplied")
     if _MODE_HEADER in headers:
-        _require_choice(_MODE_HEADER, headers[_MODE_HEADER], _RETENTION_MODES, "InvalidArgument")
+        _require_allowed_value(_MODE_HEADER, headers[_MODE_HEADER], _RETENTION_MODES, "InvalidArgument")
         _require_future_date(_RETAIN_UNTIL_HEADER, headers[_RETAIN_UNTIL_HEADER], now, "InvalidArgument")
 
 
-def _require_choice(name: str, value: str | None, choices: tuple[str, ...], error_code: str) -> None:
+def _require_allowed_value(name: str, value: str | None, choices: tuple[str, ...], error_code: str) -> None:
     if value not in choices:
         found = "missing" if value is None else f"'{value[:50]}'"
         raise ServiceError(error_code, f"{name} must be {' or '.join(choices)}, but it is {found}.")

@@ -5,7 +5,7 @@ from typing import Final
 from keystead.core.objects.access import RequiredS3Permission
 from keystead.core.objects.requests import ObjectName, ObjectRequest
 
-LISTING_DENIED_MARKER: Final = "may not list"
+CALLER_MAY_NOT_LIST_BUCKET: Final = "may not list"
 """The ``content`` of an authorization result whose caller gets AccessDenied if the object does not exist."""
 _WRITING_OPERATIONS: Final = frozenset(
     {
@@ -25,7 +25,7 @@ def find_required_object(request: ObjectRequest) -> ObjectName | None:
     return request.target if request.target.key and request.operation.name not in _WRITING_OPERATIONS else None
 
 
-def list_permissions_to_reveal_missing_object(request: ObjectRequest, name: ObjectName) -> list[RequiredS3Permission]:
+def list_permissions_needed_for_no_such_key(request: ObjectRequest, name: ObjectName) -> list[RequiredS3Permission]:
     """Return the permissions that let a caller learn that this object does not exist; any one is sufficient."""
     actions = ("s3:ListBucket", "s3:ListBucketVersions") if name.version else ("s3:ListBucket",)
     return [RequiredS3Permission(action, ObjectName(name.bucket, ""), request.source is not None) for action in actions]

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from keystead.core.objects.conditions import require_supported_condition_keys
 from keystead.core.objects.operations import OPERATIONS, Scope
-from keystead.core.policy.budget import Budget
+from keystead.core.policy.budget import PolicyEvaluationBudget
 from keystead.core.policy.compiled import covers_action
 from keystead.core.policy.document import PolicyDocument, PolicyElementValues, Statement, check_statements
 from keystead.core.policy.malformed import build_malformed_policy_error, quote_value
@@ -27,7 +27,7 @@ _REGIONAL_S3_RESOURCES: Final = ("accesspoint/", "access-grants/", "async-reques
 """Resources of Amazon S3 whose ARNs do have a region or an account. Policies written for AWS may name them."""
 
 
-def find_impossible_arns(document: PolicyDocument) -> Iterator[str]:
+def find_arns_that_never_match(document: PolicyDocument) -> Iterator[str]:
     """Yield the S3 and IAM resource ARNs in a policy that can never match, because of their region or account field."""
     for statement in document.statements:
         for text in statement.resources.texts if statement.resources else ():
@@ -48,8 +48,14 @@ def find_inapplicable_actions(statement: Statement) -> Iterator[str]:
         if not text.lower().startswith("s3:"):
             continue
         alone = replace(statement, actions=PolicyElementValues((text,)))
-        scopes = {scope for action, scope in _SCOPE_BY_ACTION.items() if covers_action(alone, action, Budget())}
-        if scopes and not any(_may_match_scope(resource, scope) for resource in resources.texts for scope in scopes):
+        scopes = {
+            scope
+            for action, scope in _SCOPE_BY_ACTION.items()
+            if covers_action(alone, action, PolicyEvaluationBudget())
+        }
+        if scopes and not any(
+            _may_match_resource_type(resource, scope) for resource in resources.texts for scope in scopes
+        ):
             yield text
 
 
@@ -65,7 +71,7 @@ def check_bucket_policy(document: PolicyDocument, bucket: str) -> None:
                 raise build_malformed_policy_error(
                     f"Policy has invalid action: {quote_value(text)} is not an S3 action."
                 )
-        if _is_inapplicable(statement):
+        if _has_no_action_for_its_resources(statement):
             raise build_malformed_policy_error(
                 f"Action does not apply to any resource(s) in statement: {quote_value(statement.actions.texts[0])}. "
                 f"Use arn:aws:s3:::{bucket} for actions on the bucket, and arn:aws:s3:::{bucket}/* for its objects."
@@ -89,13 +95,13 @@ def _require_bucket_resources(resources: PolicyElementValues | None, bucket: str
             )
 
 
-def _is_inapplicable(statement: Statement) -> bool:
+def _has_no_action_for_its_resources(statement: Statement) -> bool:
     inapplicable = find_inapplicable_actions(statement)
     # Lazily, so that a long list of actions costs little unless all of them are wrong.
     return statement.actions is not None and all(next(inapplicable, None) == text for text in statement.actions.texts)
 
 
-def _may_match_scope(resource: str, scope: Scope) -> bool:
+def _may_match_resource_type(resource: str, scope: Scope) -> bool:
     """Whether a policy's resource ARN can match a resource of this scope: the service, a bucket or an object."""
     name = resource.split(":", 5)[-1]
     if scope == "service":

@@ -5,7 +5,7 @@ from typing import Final, TypeVar
 
 from keystead.core.identities.caller import build_caller_principal, list_attached_policies
 from keystead.core.keys.record import GRANTS_ATTACHMENT, POLICY_ATTACHMENT, VerifiedKeyRecord
-from keystead.core.operations.access.grant_index import GRANT_BYTES_PER_EVALUATION_STEP, GrantIndex
+from keystead.core.operations.access.grant_index import BYTES_OF_GRANTS_PER_COST_UNIT, GrantIndex
 from keystead.core.operations.authorization_cache import AuthorizationCache, SizeLimitedCache
 from keystead.core.operations.conditions import (
     format_boolean,
@@ -16,7 +16,7 @@ from keystead.core.operations.conditions import (
 )
 from keystead.core.operations.context import ActionOnResource, AuthorizationRequest, OperationContext, ValidatedPolicy
 from keystead.core.operations.grant_constraints import EMPTY_ENCRYPTION_CONTEXT
-from keystead.core.policy.budget import Budget, EvaluationThrottle
+from keystead.core.policy.budget import EvaluationThrottle, PolicyEvaluationBudget
 from keystead.core.policy.compiled import CompiledPolicy, compile_policy
 from keystead.core.policy.decision import require_allowed
 from keystead.core.policy.document import PolicyKind, parse_policy
@@ -31,7 +31,7 @@ from keystead.core.policy.request import (
     get_principal_conditions,
     get_time_conditions,
 )
-from keystead.core.policy.signers import find_policy_signers
+from keystead.core.policy.signers import find_required_request_signers
 from keystead.errors import FormatError, RecordError, ServiceError
 from keystead.identifiers import AccountId
 
@@ -105,7 +105,9 @@ class PolicyAuthorizer:
             lambda: [_build_request_context(context, access, _get_caller(context)) for access in accesses()],
         )
 
-    def cache_allowed(self, authorization: AuthorizationRequest, request_context: Sequence[RequestContext]) -> None:
+    def cache_allow_decision(
+        self, authorization: AuthorizationRequest, request_context: Sequence[RequestContext]
+    ) -> None:
         """Cache the decision that a request is allowed, along with the condition keys that the decision depends on."""
         self._authorization_cache.add(authorization, request_context)
 
@@ -113,7 +115,7 @@ class PolicyAuthorizer:
         """Count policy evaluation steps against the account's rate limit; raises ThrottlingException above it."""
         self._run_throttled(context, lambda budget: budget.spend(steps))
 
-    def authorize_retirement(
+    def authorize_grant_retirement(
         self, context: OperationContext, access: ActionOnResource, grant: Grant, issuer: AccountId
     ) -> None:
         """Raise AccessDeniedException unless the caller may retire this grant. Key policies do not apply."""
@@ -146,9 +148,9 @@ class PolicyAuthorizer:
             )
             self._run_throttled(context, lambda budget: check_policy_lockout(request, compiled, identity, budget))
         stored = replace_arns_by_ids(policy, PolicyKind.KEY, context.claims.existing_principals, context.account)
-        return ValidatedPolicy(stored, find_policy_signers(compiled))
+        return ValidatedPolicy(stored, find_required_request_signers(compiled))
 
-    def _run_throttled(self, context: OperationContext, work: Callable[[Budget], T]) -> T:
+    def _run_throttled(self, context: OperationContext, work: Callable[[PolicyEvaluationBudget], T]) -> T:
         return self._throttle.run(context.claims.account, context.now, work)
 
     def _evaluate(
@@ -211,8 +213,8 @@ class PolicyAuthorizer:
         return cached
 
 
-def _build_grant_index(encoded: bytes, budget: Budget) -> GrantIndex:
-    budget.spend(len(encoded) // GRANT_BYTES_PER_EVALUATION_STEP)
+def _build_grant_index(encoded: bytes, budget: PolicyEvaluationBudget) -> GrantIndex:
+    budget.spend(len(encoded) // BYTES_OF_GRANTS_PER_COST_UNIT)
     return GrantIndex(encoded)
 
 
@@ -229,7 +231,7 @@ def _build_request_context(context: OperationContext, access: ActionOnResource, 
         lambda: {
             "aws:requestedregion": context.region,
             **get_principal_conditions(caller),
-            "aws:viaawsservice": format_boolean(context.claims.is_forwarded),
+            "aws:viaawsservice": format_boolean(context.claims.is_made_via_service),
             **get_domain_conditions(context.domain),
             **get_signer_conditions(context.claims.signed),
         },
@@ -237,7 +239,7 @@ def _build_request_context(context: OperationContext, access: ActionOnResource, 
         access.conditions,
         lambda: get_recipient_conditions(context.recipient) | get_key_conditions(access.key),
         # Last, so that a process that supplies condition values cannot override those that the module has verified.
-        lambda: context.claims.trusted_conditions,
+        lambda: context.claims.authenticated_condition_values,
     )
 
 

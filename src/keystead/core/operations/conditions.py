@@ -22,7 +22,7 @@ from keystead.core.operations.recipients import AttestedRecipient
 from keystead.core.operations.references import ALIAS_PREFIX, AliasReference, parse_key_reference
 from keystead.core.policy.condition_keys import ConditionValue, group_by_condition_key
 from keystead.core.policy.key_policy import DEFAULT_POLICY_NAME
-from keystead.core.policy.signers import SIGNED_WITH_CONDITION_KEY
+from keystead.core.policy.signers import CONDITION_KEY_FOR_REQUEST_SIGNER
 from keystead.core.protocols.aws_json import shapes
 from keystead.core.protocols.aws_json.extension import SuspendKeyRequest
 from keystead.core.protocols.proof import Claims
@@ -113,7 +113,7 @@ def get_signer_conditions(signed: VerifiedSignature | None) -> ConditionKeys:
 
     The result is empty unless the module has verified the client's signature itself.
     """
-    return {} if signed is None else {SIGNED_WITH_CONDITION_KEY: signed.signer.hex()}
+    return {} if signed is None else {CONDITION_KEY_FOR_REQUEST_SIGNER: signed.signer.hex()}
 
 
 def get_recipient_conditions(recipient: AttestedRecipient | None) -> ConditionKeys:
@@ -258,7 +258,7 @@ def get_replicate_key_conditions(inputs: ConditionInputs[shapes.ReplicateKeyRequ
     return {"kms:replicaregion": inputs.request.replica_region}
 
 
-def get_create_replica_conditions(inputs: ConditionInputs[shapes.CreateKeyRequest]) -> ConditionKeys:
+def get_condition_keys_for_new_replica(inputs: ConditionInputs[shapes.CreateKeyRequest]) -> ConditionKeys:
     """Return the condition keys of CreateKey for the replica of a key."""
     return get_create_key_conditions(inputs) | {"kms:multiregionkeytype": "REPLICA"}
 
@@ -299,12 +299,12 @@ def get_policy_name_conditions(name: str | None = None) -> ConditionKeys:
     return {"kms:policyname": name or DEFAULT_POLICY_NAME}
 
 
-def get_read_policy_conditions(inputs: ConditionInputs[shapes.GetKeyPolicyRequest]) -> ConditionKeys:
+def get_condition_keys_for_reading_policy(inputs: ConditionInputs[shapes.GetKeyPolicyRequest]) -> ConditionKeys:
     """Return the condition keys of GetKeyPolicy."""
     return get_policy_name_conditions(inputs.request.policy_name)
 
 
-def get_put_policy_conditions(inputs: ConditionInputs[shapes.PutKeyPolicyRequest]) -> ConditionKeys:
+def get_condition_keys_for_setting_policy(inputs: ConditionInputs[shapes.PutKeyPolicyRequest]) -> ConditionKeys:
     """Return the condition keys of PutKeyPolicy."""
     request = inputs.request
     bypass = format_boolean(request.bypass_policy_lockout_safety_check)
@@ -314,10 +314,10 @@ def get_put_policy_conditions(inputs: ConditionInputs[shapes.PutKeyPolicyRequest
 def get_schedule_deletion_conditions(inputs: ConditionInputs[shapes.ScheduleKeyDeletionRequest]) -> ConditionKeys:
     """Return the condition keys of ScheduleKeyDeletion."""
     window: ConditionKeys = {"kms:schedulekeydeletionpendingwindowindays": str(get_pending_window_days(inputs.request))}
-    return window | get_idle_days_conditions(inputs)
+    return window | get_condition_key_for_days_unused(inputs)
 
 
-def get_idle_days_conditions(inputs: ConditionInputs[Any]) -> ConditionKeys:
+def get_condition_key_for_days_unused(inputs: ConditionInputs[Any]) -> ConditionKeys:
     """Return ``kms:TrailingDaysWithoutKeyUsage``: whole days since the key's last use, or its creation if unused."""
     (key,) = inputs.keys
     idle = inputs.claims.issued - (key.metadata.used or key.metadata.created)
@@ -329,7 +329,7 @@ def get_rotation_conditions(inputs: ConditionInputs[shapes.EnableKeyRotationRequ
     return {"kms:rotationperiodindays": str(get_rotation_period(inputs.request))}
 
 
-def get_import_parameters_conditions(inputs: ConditionInputs[shapes.GetParametersForImportRequest]) -> ConditionKeys:
+def get_condition_keys_for_wrapping_key(inputs: ConditionInputs[shapes.GetParametersForImportRequest]) -> ConditionKeys:
     """Return the condition keys of GetParametersForImport."""
     request = inputs.request
     return {"kms:wrappingalgorithm": request.wrapping_algorithm, "kms:wrappingkeyspec": request.wrapping_key_spec}
@@ -347,11 +347,11 @@ def get_suspend_key_conditions(inputs: ConditionInputs[SuspendKeyRequest]) -> Co
     return {"keystead:publickeydigest": sha256(inputs.request.public_key).hex()}
 
 
-def get_tag_resource_conditions(inputs: ConditionInputs[shapes.TagResourceRequest]) -> ConditionKeys:
+def get_condition_keys_for_tagging(inputs: ConditionInputs[shapes.TagResourceRequest]) -> ConditionKeys:
     """Return the condition keys of TagResource."""
     return get_request_tag_conditions(inputs.request.tags)
 
 
-def get_untag_resource_conditions(inputs: ConditionInputs[shapes.UntagResourceRequest]) -> ConditionKeys:
+def get_condition_keys_for_untagging(inputs: ConditionInputs[shapes.UntagResourceRequest]) -> ConditionKeys:
     """Return the condition keys of UntagResource."""
     return get_tag_key_conditions(inputs.request.tag_keys)

@@ -18,7 +18,7 @@ from keystead.core.keys.record import (
     KeyTransaction,
     VerifiedKeyRecord,
     apply_key_change,
-    open_record,
+    verify_key_record,
 )
 from keystead.core.keys.vault import Vault
 from keystead.core.operations.key_store_port import CustomKeyStoreClient, UnconfiguredKeyStoreClient
@@ -47,23 +47,29 @@ EventPermitIssuer: TypeAlias = Callable[[EventPageRequest | CountQuery, int], by
 """Returns a module's permit to read or count events until a time, in milliseconds since the Unix epoch."""
 ConstraintInputs: TypeAlias = tuple[Mapping[str, str], NewGrant | None]
 """The values that grant constraints test: the encryption context and, for ``kms:CreateGrant``, the new grant."""
-MAX_RECENT_CHANGES_PER_KEY: Final = 256
+DEFAULT_KEY_UPDATE_LIMIT: Final = 256
 """Limit on the changes to one key within the time for which an authenticated request stays valid. The key's metadata
 must remember each of these requests to prevent replay.
 """
-MAX_RECENT_CHANGES_FOR_REVOKE_GRANT: Final = 384
+KEY_UPDATE_LIMIT_WHEN_REVOKING_GRANT: Final = 384
 """A higher limit for RevokeGrant, so that an attacker cannot block it by creating grants."""
-MAX_RECENT_CHANGES_FOR_LOCKDOWN: Final = 512
+KEY_UPDATE_LIMIT_WHEN_RESTRICTING_KEY: Final = 512
 """The highest limit, for operations that restrict a key, so that less privileged callers cannot block them."""
-_KEYSTEAD_LOCKDOWN_OPERATIONS: Final = (
+_OPERATIONS_THAT_SHRED_OR_SUSPEND: Final = (
     END_KEY_MATERIAL_OPERATION,
     HAND_OVER_KEY_OPERATION,
     SHRED_KEY_OPERATION,
     SUSPEND_KEY_OPERATION,
 )
-_MAX_RECENT_CHANGES_BY_OPERATION: Final = {"RevokeGrant": MAX_RECENT_CHANGES_FOR_REVOKE_GRANT} | dict.fromkeys(
-    ("DeleteImportedKeyMaterial", "DisableKey", "PutKeyPolicy", "ScheduleKeyDeletion", *_KEYSTEAD_LOCKDOWN_OPERATIONS),
-    MAX_RECENT_CHANGES_FOR_LOCKDOWN,
+_KEY_UPDATE_LIMIT_BY_OPERATION: Final = {"RevokeGrant": KEY_UPDATE_LIMIT_WHEN_REVOKING_GRANT} | dict.fromkeys(
+    (
+        "DeleteImportedKeyMaterial",
+        "DisableKey",
+        "PutKeyPolicy",
+        "ScheduleKeyDeletion",
+        *_OPERATIONS_THAT_SHRED_OR_SUSPEND,
+    ),
+    KEY_UPDATE_LIMIT_WHEN_RESTRICTING_KEY,
 )
 
 
@@ -132,7 +138,9 @@ class Authorizer(Protocol):
         only if the cached decision depends on condition keys.
         """
 
-    def cache_allowed(self, authorization: AuthorizationRequest, request_context: Sequence[RequestContext]) -> None:
+    def cache_allow_decision(
+        self, authorization: AuthorizationRequest, request_context: Sequence[RequestContext]
+    ) -> None:
         """Cache the decision that a request is allowed, along with the condition keys that the decision depends on."""
 
     def charge_evaluation_steps(self, context: "OperationContext", steps: int) -> None:
@@ -142,7 +150,7 @@ class Authorizer(Protocol):
             ServiceError: ThrottlingException if ``steps`` exceeds what is left of the limit.
         """
 
-    def authorize_retirement(
+    def authorize_grant_retirement(
         self, context: "OperationContext", access: ActionOnResource, grant: Grant, issuer: AccountId
     ) -> None:
         """Raise AccessDeniedException unless the caller may retire this grant, which the account ``issuer`` created."""
@@ -170,7 +178,7 @@ class BatchTimeSlice(msgspec.Struct, frozen=True, gc=False):
 UNLIMITED_TIME_SLICE: Final = BatchTimeSlice()
 
 
-class BatchAuditGroup(msgspec.Struct, frozen=True, gc=False):
+class AuditDataForBatchItems(msgspec.Struct, frozen=True, gc=False):
     """The audit information for those items of a batch that use the same keys."""
 
     keys: tuple[VerifiedKeyRecord, ...]
@@ -227,7 +235,7 @@ class OperationResult(msgspec.Struct, frozen=True, gc=False):
     """Buffers in the response that hold secrets. They are wiped once the response is encoded."""
     replication_message: bytes = b""
     """The message for the other region, if that region has to continue the operation."""
-    uses: tuple[BatchAuditGroup, ...] = ()
+    uses: tuple[AuditDataForBatchItems, ...] = ()
     """For a batch, the audit information about its items."""
     old_versions: tuple[tuple[KeyId, int], ...] = ()
     """The key id and version number of each superseded version that was used to decrypt."""
@@ -245,7 +253,7 @@ def build_record_after_change(
     else:
         record = KeyRecord(before.sealed, dict(before.tokens), dict(before.attachments))
     record = apply_key_change(record, changed)
-    return open_record(context.vault.open_metadata(record.head), record)
+    return verify_key_record(context.vault.open_metadata(record.head), record)
 
 
 def build_key_change(context: OperationContext, key: VerifiedKeyRecord, **change: Any) -> KeyChange:  # noqa: ANN401, passed on as they are
@@ -302,6 +310,6 @@ def add_replay_protection_entry(
             "ThrottlingException",
             "An identical request that was signed in the same second has already changed the key. Sign it again.",
         )
-    if len(live) >= _MAX_RECENT_CHANGES_BY_OPERATION.get(context.claims.action, MAX_RECENT_CHANGES_PER_KEY):
+    if len(live) >= _KEY_UPDATE_LIMIT_BY_OPERATION.get(context.claims.action, DEFAULT_KEY_UPDATE_LIMIT):
         raise build_throttling_error()
     return (*live, entry)

@@ -15,7 +15,7 @@ from keystead.core.protocols.key_store_requests import KeyStoreTask
 from keystead.errors import FormatError
 
 
-def build_backing_key_action(
+def build_request_to_key_store(
     metadata: KeyMetadata, task: KeyStoreTask, content: Callable[[], bytes] = bytes
 ) -> KeyStoreAction:
     """Build a request for the custom key store to use the key that backs this KMS key."""
@@ -32,7 +32,7 @@ def build_backing_key_action(
     )
 
 
-def manage_key_stores(
+def forward_to_key_store_service(
     context: OperationContext, request: Shape, _keys: tuple[VerifiedKeyRecord, ...]
 ) -> OperationResult:
     """Forward the operation to the key store service; raises FormatError if the response is malformed."""
@@ -50,5 +50,5 @@ def is_key_store_connected(context: OperationContext, metadata: KeyMetadata) -> 
     """Whether the key's custom key store is connected; true if the key is not in a key store."""
     return (
         metadata.external_backing_key is None
-        or context.key_stores.get_response(context, build_backing_key_action(metadata, "look")).content != b""
+        or context.key_stores.get_response(context, build_request_to_key_store(metadata, "look")).content != b""
     )

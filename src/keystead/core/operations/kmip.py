@@ -44,7 +44,7 @@ from keystead.core.operations.context import (
 from keystead.core.operations.lifecycle.creation import derive_key_id
 from keystead.core.operations.lifecycle.last_usage import record_last_use
 from keystead.core.operations.lifecycle.states import schedule_key_deletion
-from keystead.core.operations.lookup import KeyLookup, KmipObjectsPage, RequiredKeysLookup
+from keystead.core.operations.lookup import KeyLookup, KeysThatMustExist, KmipObjectsPage
 from keystead.core.operations.paging import decode_marker, encode_marker
 from keystead.core.operations.preconditions import build_validation_error
 from keystead.core.operations.references import AliasReference, KeyReference, parse_key_id_reference
@@ -108,9 +108,9 @@ def get_destroy_conditions(inputs: conditions.ConditionInputs[kmip.KmipObjectReq
     )
 
 
-def plan_describe_lookup(
+def identify_kmip_object_to_describe(
     request: kmip.DescribeKmipObjectRequest, account: AccountId, region: Region
-) -> RequiredKeysLookup:
+) -> KeysThatMustExist:
     """Return which KMS key to load for DescribeKmipObject, given either its key ID or the object's owner and name."""
     reference: KeyReference
     if request.key_id is not None and request.owner is None and request.name is None:
@@ -122,10 +122,12 @@ def plan_describe_lookup(
         raise build_validation_error("Specify either KeyId, or Owner and Name")
     # Include the key material although it is not needed here. GetKmipObject usually follows and needs it, and hits the
     # module's cache only if it sends an identical record.
-    return RequiredKeysLookup((KeyLookup(reference, "newest"),))
+    return KeysThatMustExist((KeyLookup(reference, "newest"),))
 
 
-def plan_list_lookup(request: kmip.ListKmipObjectsRequest, account: AccountId, region: Region) -> KmipObjectsPage:
+def select_page_of_kmip_objects(
+    request: kmip.ListKmipObjectsRequest, account: AccountId, region: Region
+) -> KmipObjectsPage:
     """Return which page of an owner's KMIP objects to load for ListKmipObjects."""
     after = decode_marker(kmip.LIST_KMIP_OBJECTS_OPERATION, request.marker)
     if after and not is_key_id(after):
@@ -270,7 +272,7 @@ def _create_object(
         policy=b"",  # set by write_metadata
         recent=add_replay_protection_entry(context),
     )
-    token = context.vault.generate_key_token(metadata, 1)
+    token = context.vault.generate_encrypted_key_material(metadata, 1)
     metadata = replace(metadata, versions=(build_key_version(token, context.now, "CREATED"),))
     value = bytearray(new.value) if new.value else context.vault.generate_random(new.random_bytes or 0)
     try:

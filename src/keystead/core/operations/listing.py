@@ -14,7 +14,7 @@ from keystead.core.operations.access.grant_index import load_grants, normalize_g
 from keystead.core.operations.access.grant_tokens import is_grant_id
 from keystead.core.operations.access.grants import build_grant_entry, require_principal_arn
 from keystead.core.operations.context import OperationContext, OperationResult
-from keystead.core.operations.lookup import AliasesPage, KeyLookup, KeysPage, RequiredKeysLookup, RetirableGrantsPage
+from keystead.core.operations.lookup import AliasesPage, KeyLookup, KeysPage, KeysThatMustExist, RetirableGrantsPage
 from keystead.core.operations.paging import decode_marker, encode_marker, get_page_size, paginate
 from keystead.core.operations.references import parse_key_id_reference, require_alias
 from keystead.core.operations.required_permissions import RequiredPermission, RequiredPermissions
@@ -28,9 +28,9 @@ KEYS_PER_RETIRABLE_GRANTS_PAGE: Final = 12
 _LIST_RETIRABLE_GRANTS: Final = "ListRetirableGrants"
 
 
-def plan_list_keys_lookup(
+def select_page_of_keys(
     request: shapes.ListKeysRequest, account: AccountId, region: Region
-) -> RequiredKeysLookup | KeysPage:
+) -> KeysThatMustExist | KeysPage:
     """Return which page of the account's keys to load for ListKeys.
 
     No keys are loaded if the request asks only for keys that other accounts own.
@@ -40,17 +40,17 @@ def plan_list_keys_lookup(
     if after and not is_key_id(after):
         raise ServiceError("InvalidMarkerException")
     if request.resource_owners is not None and KEY_OWNER_SELF not in request.resource_owners:
-        return RequiredKeysLookup()
+        return KeysThatMustExist()
     return KeysPage(account, region, KeyId(after), limit)
 
 
-def plan_list_aliases_lookup(
+def select_page_of_aliases(
     request: shapes.ListAliasesRequest, account: AccountId, region: Region
-) -> RequiredKeysLookup | AliasesPage:
+) -> KeysThatMustExist | AliasesPage:
     """Return what to load for ListAliases: the key in the request, or else a page of the account's aliases."""
     limit = get_page_size("ListAliases", request.limit)
     if request.key_id is not None:
-        return RequiredKeysLookup((KeyLookup(parse_key_id_reference(request.key_id, account, region), "none"),))
+        return KeysThatMustExist((KeyLookup(parse_key_id_reference(request.key_id, account, region), "none"),))
     after = decode_marker("ListAliases", request.marker)
     if after and not is_alias_name(after):
         raise ServiceError("InvalidMarkerException")
@@ -106,17 +106,17 @@ def _build_alias_entry(metadata: KeyMetadata, alias: KeyAlias) -> shapes.AliasLi
     )
 
 
-def plan_retirable_grants_lookup(
+def select_keys_with_retirable_grants(
     request: shapes.ListRetirableGrantsRequest, _account: AccountId, region: Region
 ) -> RetirableGrantsPage:
     """Return which page of keys to load for ListRetirableGrants: keys with grants that the principal may retire."""
     principal = _get_retiring_principal(request)
     get_page_size(_LIST_RETIRABLE_GRANTS, request.limit)
-    start, _ = _parse_retirable_grants_marker(request)
+    start, _ = _parse_key_and_grant_from_marker(request)
     return RetirableGrantsPage(region, normalize_grant_principal(principal), start, KEYS_PER_RETIRABLE_GRANTS_PAGE)
 
 
-def get_list_retirable_permissions(request: shapes.ListRetirableGrantsRequest) -> RequiredPermissions:
+def get_permission_to_list_retirable_grants(request: shapes.ListRetirableGrantsRequest) -> RequiredPermissions:
     """Return the required permission, whose resource is the retiring principal. Only identity policies apply."""
     return (RequiredPermission(f"kms:{_LIST_RETIRABLE_GRANTS}", resource=request.retiring_principal or "*"),)
 
@@ -131,8 +131,8 @@ def list_retirable_grants(
     name = normalize_grant_principal(_get_retiring_principal(request))
     _require_same_account(context, _get_retiring_principal(request), name)
     name = context.claims.existing_principals.get(name, name)
-    limit, after = get_page_size(_LIST_RETIRABLE_GRANTS, request.limit), _parse_retirable_grants_marker(request)
-    grants_by_key = _load_grants_within_budget(context, keys[:KEYS_PER_RETIRABLE_GRANTS_PAGE])
+    limit, after = get_page_size(_LIST_RETIRABLE_GRANTS, request.limit), _parse_key_and_grant_from_marker(request)
+    grants_by_key = _load_grants_until_throttled(context, keys[:KEYS_PER_RETIRABLE_GRANTS_PAGE])
     found = [
         (metadata, grant)
         for metadata, grants in grants_by_key
@@ -151,7 +151,7 @@ def list_retirable_grants(
     return OperationResult(shapes.ListGrantsResponse(grants=entries, next_marker=marker, truncated=marker is not None))
 
 
-def _load_grants_within_budget(
+def _load_grants_until_throttled(
     context: OperationContext, keys: tuple[VerifiedKeyRecord, ...]
 ) -> list[tuple[KeyMetadata, tuple[KeyGrant, ...]]]:
     """Load grants for as many keys as the account's rate limit allows; raises ThrottlingException if that is none."""
@@ -186,7 +186,7 @@ def _require_same_account(context: OperationContext, principal: str, name: str) 
         )
 
 
-def _parse_retirable_grants_marker(request: shapes.ListRetirableGrantsRequest) -> tuple[KeyId, str]:
+def _parse_key_and_grant_from_marker(request: shapes.ListRetirableGrantsRequest) -> tuple[KeyId, str]:
     """Return where the page starts: a key ID, and the ID of the grant after which to continue within that key.
 
     The grant ID is empty if the page starts with the key's first grant.

@@ -15,7 +15,7 @@ from keystead.core.operations.references import (
     KeyIdReference,
     KeyReference,
     is_in_account,
-    verify_reference,
+    verify_key_is_the_requested_one,
 )
 from keystead.errors import AliasMoved, RecordError
 from keystead.identifiers import AccountId, AliasName, KeyId, Region, is_key_id
@@ -38,10 +38,10 @@ class KeyLookup(msgspec.Struct, frozen=True, gc=False):
 
     def trim_record(self, record: KeyRecord) -> KeyRecord:
         """Return the record with only those versions of the encrypted key material that the request needs."""
-        tokens = self._select_tokens(record.tokens)
+        tokens = self._select_needed_key_versions(record.tokens)
         return record if tokens is record.tokens else KeyRecord(record.head, tokens, record.attachments)
 
-    def _select_tokens(self, tokens: dict[int, bytes]) -> dict[int, bytes]:
+    def _select_needed_key_versions(self, tokens: dict[int, bytes]) -> dict[int, bytes]:
         match self.token:
             case "none":
                 return {}
@@ -60,12 +60,12 @@ class KeyLookup(msgspec.Struct, frozen=True, gc=False):
                 return {held: tokens[held]} if held in tokens else {}
 
 
-class RequiredKeysLookup(msgspec.Struct, frozen=True, gc=False):
+class KeysThatMustExist(msgspec.Struct, frozen=True, gc=False):
     """A lookup of keys that must all exist, in this order. Empty for operations that need no key."""
 
     lookups: tuple[KeyLookup, ...] = ()
 
-    def list_callers_keys_first(self, account: str) -> list[tuple[int, KeyLookup]]:
+    def sort_by_ownership(self, account: str) -> list[tuple[int, KeyLookup]]:
         """Return (index, lookup) pairs, sorted so that keys in the caller's own account come before all other keys.
 
         Missing keys must be reported in this order. Otherwise an error about the caller's own key would show that the
@@ -74,7 +74,7 @@ class RequiredKeysLookup(msgspec.Struct, frozen=True, gc=False):
         return sorted(enumerate(self.lookups), key=lambda entry: not is_in_account(entry[1].reference, account))
 
 
-class OptionalKeysLookup(msgspec.Struct, frozen=True, gc=False):
+class KeysToLoadIfPresent(msgspec.Struct, frozen=True, gc=False):
     """A lookup that returns those of these keys that exist, in order.
 
     A missing key fails only the batch items that need it.
@@ -83,7 +83,7 @@ class OptionalKeysLookup(msgspec.Struct, frozen=True, gc=False):
     lookups: tuple[KeyLookup, ...]
 
 
-class OptionalKeyLookup(msgspec.Struct, frozen=True, gc=False):
+class KeyToLoadIfPresent(msgspec.Struct, frozen=True, gc=False):
     """A lookup of one key in any state, without tokens. It returns no record if the id or alias does not exist."""
 
     reference: KeyIdReference | AliasReference
@@ -130,7 +130,7 @@ class SearchPage(msgspec.Struct, frozen=True, gc=False):
     """Case-folded with ``str.casefold``."""
     limit: int
 
-    def may_match(self, key_id: KeyId, record: KeyRecord) -> bool:
+    def may_contain_search_words(self, key_id: KeyId, record: KeyRecord) -> bool:
         """Whether all search words occur in the key's ID, aliases or tags.
 
         The aliases and tags are searched without decoding them, so false positives are possible.
@@ -159,9 +159,9 @@ class RetirableGrantsPage(msgspec.Struct, frozen=True, gc=False):
 
 
 Lookup: TypeAlias = (
-    RequiredKeysLookup
-    | OptionalKeysLookup
-    | OptionalKeyLookup
+    KeysThatMustExist
+    | KeysToLoadIfPresent
+    | KeyToLoadIfPresent
     | KeysPage
     | AliasesPage
     | RetirableGrantsPage
@@ -169,7 +169,9 @@ Lookup: TypeAlias = (
 )
 
 
-def verify_lookup(lookup: Lookup, keys: tuple[VerifiedKeyRecord, ...], names: tuple[AliasName, ...]) -> None:
+def verify_records_match_request(
+    lookup: Lookup, keys: tuple[VerifiedKeyRecord, ...], names: tuple[AliasName, ...]
+) -> None:
     """Verify that the decrypted key records are the ones that the lookup asks for.
 
     This stops a front end or the database from substituting another genuine record, such as a key that an attacker
@@ -178,20 +180,22 @@ def verify_lookup(lookup: Lookup, keys: tuple[VerifiedKeyRecord, ...], names: tu
     Raises:
         RecordError: a wrong key, a wrong order, or a wrong number of keys.
     """
-    if isinstance(lookup, RequiredKeysLookup):
+    if isinstance(lookup, KeysThatMustExist):
         if len(lookup.lookups) != len(keys):
             raise RecordError("the number of records does not match the number of keys in the request")
         for key_lookup, key in zip(lookup.lookups, keys, strict=True):
-            verify_reference(key_lookup.reference, key)
-    elif isinstance(lookup, OptionalKeysLookup):
-        _verify_optional_keys(lookup, keys)
-    elif isinstance(lookup, OptionalKeyLookup):
-        verify_lookup(RequiredKeysLookup((KeyLookup(lookup.reference, "none"),)[: len(keys)]), keys, names)
+            verify_key_is_the_requested_one(key_lookup.reference, key)
+    elif isinstance(lookup, KeysToLoadIfPresent):
+        _reject_unrequested_records(lookup, keys)
+    elif isinstance(lookup, KeyToLoadIfPresent):
+        verify_records_match_request(
+            KeysThatMustExist((KeyLookup(lookup.reference, "none"),)[: len(keys)]), keys, names
+        )
     else:
-        _verify_list_lookup(lookup, keys, names)
+        _verify_page_of_records(lookup, keys, names)
 
 
-def _verify_list_lookup(
+def _verify_page_of_records(
     lookup: KeysPage | SearchPage | AliasesPage | RetirableGrantsPage,
     keys: tuple[VerifiedKeyRecord, ...],
     names: tuple[AliasName, ...],
@@ -207,7 +211,7 @@ def _verify_list_lookup(
             _verify_aliases(lookup, keys, names)
 
 
-def _verify_optional_keys(lookup: OptionalKeysLookup, keys: tuple[VerifiedKeyRecord, ...]) -> None:
+def _reject_unrequested_records(lookup: KeysToLoadIfPresent, keys: tuple[VerifiedKeyRecord, ...]) -> None:
     rest = iter(keys)
     key, has_moved = next(rest, None), False
     for key_lookup in lookup.lookups:
@@ -224,7 +228,7 @@ def _verify_aliases(page: AliasesPage, keys: tuple[VerifiedKeyRecord, ...], name
         raise RecordError("the number of alias names does not match the number of records")
     _verify_page(page, keys, names)
     for name, key in zip(names, keys, strict=True):
-        verify_reference(AliasReference(page.account, page.region, name), key)
+        verify_key_is_the_requested_one(AliasReference(page.account, page.region, name), key)
 
 
 def _verify_search_page(page: SearchPage, keys: tuple[VerifiedKeyRecord, ...], names: tuple[AliasName, ...]) -> None:

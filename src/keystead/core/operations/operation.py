@@ -38,14 +38,14 @@ from keystead.core.operations.context import (
 from keystead.core.operations.grant_constraints import get_encryption_context, get_requested_grant
 from keystead.core.operations.key_stores import is_key_store_connected
 from keystead.core.operations.lifecycle.last_usage import USAGE_TRACKED_OPERATIONS, record_last_use
-from keystead.core.operations.lookup import Lookup, RequiredKeysLookup, verify_lookup
+from keystead.core.operations.lookup import KeysThatMustExist, Lookup, verify_records_match_request
 from keystead.core.operations.preconditions import build_dry_run_error
 from keystead.core.operations.quotas import QuotaSelector
 from keystead.core.operations.recipients import verify_recipient
 from keystead.core.operations.references import (
-    CiphertextReference,
+    KeyIdFromCiphertext,
     KeyReference,
-    choose_reference_for_error,
+    choose_key_id_for_error_message,
     is_in_account,
 )
 from keystead.core.operations.required_permissions import PermissionsGetter, RequiredPermission
@@ -61,7 +61,7 @@ from keystead.core.protocols.aws_json.model import (
     OPERATIONS_WITH_DEFAULT_KEY,
     Shape,
 )
-from keystead.core.protocols.proof import SharedClaims
+from keystead.core.protocols.proof import CallerClaims
 from keystead.errors import ServiceError
 from keystead.identifiers import AccountId, Region, alias_arn, key_arn
 from keystead.primitives.secret import wipe
@@ -163,14 +163,14 @@ class Operation:
         """Return the name of the quota that a request counts against (``core.operations.quotas``)."""
         return self.name if self.quota is None else self.quota(request)
 
-    def apply_default_key(self, request: Shape, caller: SharedClaims) -> Shape:
+    def apply_default_key(self, request: Shape, caller: CallerClaims) -> Shape:
         """Fill in the caller's default key, if the request names no key and the operation supports a default."""
         if not (self.takes_default_key and caller.default_key) or getattr(request, "key_id", None) is not None:
             return request
         return structs.replace(request, key_id=caller.default_key)
 
     def build_not_found_error(
-        self, request: Shape, caller: SharedClaims, key_index: int, reference: KeyReference
+        self, request: Shape, caller: CallerClaims, key_index: int, reference: KeyReference
     ) -> ServiceError:
         """Return the error for a request that refers to a key that does not exist.
 
@@ -178,7 +178,7 @@ class Operation:
         """
         actions = {permission.key: permission.action for permission in reversed(self.permissions(request))}
         lookup = self.lookup(request, AccountId(caller.account), caller.target_region)
-        if isinstance(lookup, RequiredKeysLookup):
+        if isinstance(lookup, KeysThatMustExist):
             foreign = [
                 actions[index]
                 for index, key_lookup in enumerate(lookup.lookups)
@@ -249,7 +249,7 @@ def authorize_request(
     def list_accesses() -> tuple[ActionOnResource, ...]:
         return tuple(
             [
-                _build_resource_access(operation, context, request, authorization, permission)
+                _build_action_to_authorize(operation, context, request, authorization, permission)
                 for permission in authorization.permissions
             ]
         )
@@ -293,7 +293,7 @@ def must_hide_key_existence(
         for permission in authorization.permissions:
             if permission.key == index:
                 context.authorizer.authorize(
-                    context, _build_resource_access(operation, context, request, authorization, permission)
+                    context, _build_action_to_authorize(operation, context, request, authorization, permission)
                 )
     except AccessDenied as denied:
         return denied.hides_resource
@@ -314,9 +314,9 @@ def _authorize_uncached(
     context includes that recipient.
     """
     lookup, keys = authorization.lookup, authorization.keys
-    verify_lookup(lookup, keys, context.names)
-    if isinstance(lookup, RequiredKeysLookup):
-        _require_accessible(operation, context, request, lookup, keys)
+    verify_records_match_request(lookup, keys, context.names)
+    if isinstance(lookup, KeysThatMustExist):
+        _require_keys_visible_to_caller(operation, context, request, lookup, keys)
     try:
         validate_grant_tokens(request)
         recipient = verify_recipient(request, context.attestation, context.now)
@@ -334,10 +334,10 @@ def _authorize_uncached(
             _require_state(operation.states, context, keys[key_index].metadata)
     if (
         request_context is not None
-        and isinstance(lookup, RequiredKeysLookup)
+        and isinstance(lookup, KeysThatMustExist)
         and all(_is_key_cacheable(key.metadata) for key in keys)
     ):
-        context.authorizer.cache_allowed(authorization, request_context)
+        context.authorizer.cache_allow_decision(authorization, request_context)
     return context
 
 
@@ -349,7 +349,7 @@ def _select_keys_needing_signature(
     Operations that only read a key's stored data need no signature. Neither do operations that consist of several
     steps, because each step checks its own keys.
     """
-    return keys if operation.effect != "reading" and isinstance(lookup, RequiredKeysLookup) else ()
+    return keys if operation.effect != "reading" and isinstance(lookup, KeysThatMustExist) else ()
 
 
 def _is_key_cacheable(metadata: KeyMetadata) -> bool:
@@ -374,7 +374,7 @@ def _authorize_all(
         try:
             contexts.append(
                 context.authorizer.authorize(
-                    context, _build_resource_access(operation, context, request, authorization, permission)
+                    context, _build_action_to_authorize(operation, context, request, authorization, permission)
                 )
             )
         except AccessDenied as denied:
@@ -384,11 +384,11 @@ def _authorize_all(
     return without_constraints if len(without_constraints) == len(contexts) else None
 
 
-def _require_accessible(
+def _require_keys_visible_to_caller(
     operation: Operation,
     context: OperationContext,
     request: Shape,
-    lookup: RequiredKeysLookup,
+    lookup: KeysThatMustExist,
     keys: tuple[VerifiedKeyRecord, ...],
 ) -> None:
     """Raise the not-found error for any key that the caller must see as missing.
@@ -411,16 +411,19 @@ def _require_accessible(
         is_foreign = operation.needs_own_kmip_object and not is_kmip_object_of_caller(key.metadata, context.claims)
         if ended or is_foreign or not (operation.cross_account or key.metadata.account == context.account):
             raise operation.build_not_found_error(
-                request, context.claims, key_index, choose_reference_for_error(lookup.lookups[key_index].reference, key)
+                request,
+                context.claims,
+                key_index,
+                choose_key_id_for_error_message(lookup.lookups[key_index].reference, key),
             )
 
 
 def _is_key_identified_by_ciphertext(lookup: Lookup, key_index: int | None) -> bool:
     """Whether the request identifies the key only through its ciphertext, without a KeyId."""
     return (
-        isinstance(lookup, RequiredKeysLookup)
+        isinstance(lookup, KeysThatMustExist)
         and key_index is not None
-        and isinstance(lookup.lookups[key_index].reference, CiphertextReference)
+        and isinstance(lookup.lookups[key_index].reference, KeyIdFromCiphertext)
     )
 
 
@@ -438,7 +441,7 @@ def _require_state(rejecting_states: RejectingStates, context: OperationContext,
         check_key_state(metadata, rejecting_states, context.now, connected=False)
 
 
-def _build_resource_access(
+def _build_action_to_authorize(
     operation: Operation,
     context: OperationContext,
     request: Shape,

@@ -17,9 +17,9 @@ from keystead.primitives.digest import sha256
 
 T = TypeVar("T")
 
-_PLAIN_MARKER_VERSION: Final = "1"
+_MARKER_FORMAT_WITHOUT_CHECKSUM: Final = "1"
 """For markers whose positions are ids or names, in lists that cover a whole account."""
-_CHECKSUM_MARKER_VERSION: Final = "2"
+_MARKER_FORMAT_WITH_CHECKSUM: Final = "2"
 """For markers with a checksum, in lists that belong to one key. Release 0.1.0 used offsets in these lists."""
 _CHECKSUM_BYTES: Final = 6
 
@@ -59,7 +59,7 @@ def encode_marker(operation: str, position: str) -> str:
     The position must be an id or name, and the code that decodes the marker must validate it. Front ends and modules of
     release 0.1.0 use the same format.
     """
-    return _encode_base64url(f"{_PLAIN_MARKER_VERSION}/{operation}/{position}".encode())
+    return _encode_base64url(f"{_MARKER_FORMAT_WITHOUT_CHECKSUM}/{operation}/{position}".encode())
 
 
 def decode_marker(operation: str, marker: str | None) -> str:
@@ -67,12 +67,12 @@ def decode_marker(operation: str, marker: str | None) -> str:
 
     Returns an empty string if there is no marker. Raises InvalidMarkerException if the marker is invalid.
     """
-    return _decode_and_check_marker(operation, marker, _PLAIN_MARKER_VERSION, 0, encode_marker)
+    return _decode_and_check_marker(operation, marker, _MARKER_FORMAT_WITHOUT_CHECKSUM, 0, encode_marker)
 
 
-def _encode_checksum_marker(operation: str, position: str) -> str:
+def _encode_marker_with_checksum(operation: str, position: str) -> str:
     """Encode an arbitrary string position as a pagination marker with a checksum."""
-    text = f"{_CHECKSUM_MARKER_VERSION}/{operation}/{position}".encode()
+    text = f"{_MARKER_FORMAT_WITH_CHECKSUM}/{operation}/{position}".encode()
     return _encode_base64url(sha256(text)[:_CHECKSUM_BYTES] + text)
 
 
@@ -105,7 +105,7 @@ def paginate(
     """
     size = get_page_size(operation, limit)
     position = _decode_and_check_marker(
-        operation, marker, _CHECKSUM_MARKER_VERSION, _CHECKSUM_BYTES, _encode_checksum_marker
+        operation, marker, _MARKER_FORMAT_WITH_CHECKSUM, _CHECKSUM_BYTES, _encode_marker_with_checksum
     )
     after = position.removeprefix(f"{owner}/")
     if marker is not None and after == position:
@@ -113,4 +113,6 @@ def paginate(
     following = sorted([entry for entry in entries if name(entry) > after], key=name)
     page_items = following[:size]
     is_truncated = len(following) > size
-    return page_items, _encode_checksum_marker(operation, f"{owner}/{name(page_items[-1])}") if is_truncated else None
+    return page_items, _encode_marker_with_checksum(
+        operation, f"{owner}/{name(page_items[-1])}"
+    ) if is_truncated else None

@@ -5,7 +5,7 @@ from keystead.core.operations.context import OperationContext, OperationResult
 from keystead.core.protocols.aws_json import extension
 
 
-def describe_placement(
+def describe_where_keys_are_kept(
     context: OperationContext, _request: extension.DescribePlacementRequest, _keys: tuple[VerifiedKeyRecord, ...]
 ) -> OperationResult:
     """Report where this region's keys are kept, and who operates them (DescribePlacement).

@@ -14,7 +14,7 @@ _OAEP_DIGEST_BYTES: Final = {"RSAES_OAEP_SHA_1": 20, "RSAES_OAEP_SHA_256": 32}
 NO_ENCRYPTION_CONTEXT: Final[Mapping[str, str]] = MappingProxyType({})
 
 
-def require_usage(
+def check_key_usage_and_algorithm(
     metadata: KeyMetadata,
     operation: str,
     algorithm: str | None = SYMMETRIC_DEFAULT,
@@ -80,7 +80,7 @@ def require_rotatable(metadata: KeyMetadata) -> None:
     """Raise UnsupportedOperationException unless the key is symmetric and not in a custom key store."""
     if metadata.spec != SYMMETRIC_DEFAULT:
         raise ServiceError("UnsupportedOperationException")
-    require_no_key_store(metadata)
+    reject_key_in_custom_key_store(metadata)
 
 
 def require_no_kmip_object(metadata: KeyMetadata) -> None:
@@ -91,7 +91,7 @@ def require_no_kmip_object(metadata: KeyMetadata) -> None:
         raise ServiceError("UnsupportedOperationException", f"{metadata.arn} protects a KMIP object and cannot rotate.")
 
 
-def require_no_key_store(metadata: KeyMetadata) -> None:
+def reject_key_in_custom_key_store(metadata: KeyMetadata) -> None:
     """Raise UnsupportedOperationException if the key is backed by an HSM cluster or an external key store.
 
     A key in the built-in key store, which consists of the security modules' own HSMs, is accepted.

@@ -23,7 +23,7 @@ ML_DSA_QUOTA: Final = "CryptographicOperationsMlDsa"
 ML_KEM_QUOTA: Final = "CryptographicOperationsMlKem"
 CREATE_KEY_QUOTA: Final = "CreateKey"
 """Limits the rate of new keys, including those that other operations create."""
-KEY_STORE_QUOTA: Final = "CustomKeyStore"
+KEY_STORE_REQUESTS_QUOTA: Final = "CustomKeyStore"
 """Limits the requests to each custom key store, in addition to the account's quotas."""
 KMIP_REQUESTS_QUOTA: Final = "KmipRequests"
 """Limits the reads of KMIP objects."""
@@ -39,7 +39,7 @@ SHARED_QUOTA_RATES: Final[Mapping[str, float]] = MappingProxyType(
         ECC_QUOTA: 1_000.0,
         ML_DSA_QUOTA: 1_000.0,
         ML_KEM_QUOTA: 1_000.0,
-        KEY_STORE_QUOTA: 1_800.0,
+        KEY_STORE_REQUESTS_QUOTA: 1_800.0,
         KMIP_REQUESTS_QUOTA: 5_000.0,
         KMIP_CHANGES_QUOTA: 100.0,
         "GenerateDataKeyPairEcc": 100.0,
@@ -77,7 +77,7 @@ def select_fixed_quota(quota: str) -> QuotaSelector:
 def select_quota_by_algorithm(request: Any) -> str:  # noqa: ANN401, any request with an algorithm
     """Return the quota of the first algorithm that the request names; symmetric if it names none."""
     kind: type[Struct] = type(request)
-    for member in _list_algorithm_members(kind):
+    for member in _list_algorithm_fields_of_request(kind):
         if name := getattr(request, member):
             for prefix, quota in _QUOTAS_BY_ALGORITHM_PREFIX:
                 if name.startswith(prefix):
@@ -86,7 +86,7 @@ def select_quota_by_algorithm(request: Any) -> str:  # noqa: ANN401, any request
 
 
 @cache
-def _list_algorithm_members(request: type[Struct]) -> tuple[str, ...]:
+def _list_algorithm_fields_of_request(request: type[Struct]) -> tuple[str, ...]:
     """Return the members of a request that name algorithms."""
     return tuple(member for member in request.__struct_fields__ if member.endswith("_algorithm"))
 

@@ -12,8 +12,8 @@ import msgspec
 from keystead.core.keys.attachments import KeyAlias, decode_aliases
 from keystead.core.keys.kmip import list_index_entries
 from keystead.core.keys.record import ALIASES_ATTACHMENT, VerifiedKeyRecord
-from keystead.core.policy.decision import CIPHERTEXT_RESOURCE_MESSAGE_SUFFIX, build_unknown_resource_error
-from keystead.core.protocols.proof import SharedClaims
+from keystead.core.policy.decision import PHRASE_FOR_KEY_OF_CIPHERTEXT, build_unknown_resource_error
+from keystead.core.protocols.proof import CallerClaims
 from keystead.errors import AliasMoved, RecordError, ServiceError
 from keystead.identifiers import AccountId, AliasName, KeyId, Region, alias_arn, is_key_id, key_arn, parse_arn
 
@@ -37,7 +37,7 @@ class KeyIdReference(msgspec.Struct, frozen=True, gc=False):
             "NotFoundException", f"Key '{key_arn(self.region, self.account, self.key_id)}' does not exist"
         )
 
-    def build_missing_key_error(self, caller: SharedClaims, action: str) -> ServiceError:
+    def build_missing_key_error(self, caller: CallerClaims, action: str) -> ServiceError:
         """Return the error for a missing key. For another account's key it looks like a denial, to prevent probing."""
         return (
             self.build_not_found_error()
@@ -67,7 +67,7 @@ class AliasReference(msgspec.Struct, frozen=True, gc=False):
         """Return NotFoundException for this alias."""
         return ServiceError("NotFoundException", f"Alias {self.arn} is not found.")
 
-    def build_missing_key_error(self, caller: SharedClaims, action: str) -> ServiceError:
+    def build_missing_key_error(self, caller: CallerClaims, action: str) -> ServiceError:
         """Return the error for a missing alias. For another account's alias this is a denial, to prevent probing."""
         return (
             self.build_not_found_error()
@@ -88,7 +88,7 @@ class AliasReference(msgspec.Struct, frozen=True, gc=False):
         )
 
 
-class CiphertextReference(msgspec.Struct, frozen=True, gc=False):
+class KeyIdFromCiphertext(msgspec.Struct, frozen=True, gc=False):
     """A reference to a key by the id inside a ciphertext, which does not identify the account."""
 
     region: Region
@@ -96,16 +96,16 @@ class CiphertextReference(msgspec.Struct, frozen=True, gc=False):
     given: KeyIdReference | AliasReference | None = None
     """The reference in the request's key id, if it has one too."""
 
-    def build_missing_key_error(self, caller: SharedClaims, action: str) -> ServiceError:
+    def build_missing_key_error(self, caller: CallerClaims, action: str) -> ServiceError:
         """Return an access denied error for a missing key, so that callers cannot probe which keys exist."""
-        return build_unknown_resource_error(caller.principal, action, CIPHERTEXT_RESOURCE_MESSAGE_SUFFIX)
+        return build_unknown_resource_error(caller.principal, action, PHRASE_FOR_KEY_OF_CIPHERTEXT)
 
     def refers_to(self, key: VerifiedKeyRecord) -> bool:
         """Whether the key ID in the ciphertext identifies the given key."""
         return key.metadata.key_id == self.key_id and key.metadata.region == self.region
 
 
-KeyReference: TypeAlias = KeyIdReference | AliasReference | CiphertextReference
+KeyReference: TypeAlias = KeyIdReference | AliasReference | KeyIdFromCiphertext
 
 
 def is_in_account(reference: KeyReference, account: str) -> bool:
@@ -113,16 +113,16 @@ def is_in_account(reference: KeyReference, account: str) -> bool:
 
     This is never true for a key ID that was read from a ciphertext, because such a key may belong to any account.
     """
-    return not isinstance(reference, CiphertextReference) and reference.account == account
+    return not isinstance(reference, KeyIdFromCiphertext) and reference.account == account
 
 
-def choose_reference_for_error(reference: KeyReference, key: VerifiedKeyRecord) -> KeyReference:
+def choose_key_id_for_error_message(reference: KeyReference, key: VerifiedKeyRecord) -> KeyReference:
     """Return the key identifier to show in an error message.
 
     For a key that was found through a ciphertext, this is the request's KeyId if that refers to the same key. Otherwise
     it is ``reference``.
     """
-    alias_or_id = reference.given if isinstance(reference, CiphertextReference) else None
+    alias_or_id = reference.given if isinstance(reference, KeyIdFromCiphertext) else None
     return alias_or_id if alias_or_id is not None and alias_or_id.refers_to(key) else reference
 
 
@@ -187,7 +187,7 @@ def parse_key_reference(text: str, account: AccountId, region: Region) -> KeyIdR
     return KeyIdReference(account, region, KeyId(resource))
 
 
-def verify_reference(reference: KeyReference, key: VerifiedKeyRecord) -> None:
+def verify_key_is_the_requested_one(reference: KeyReference, key: VerifiedKeyRecord) -> None:
     """Check that ``key`` is the key that the request refers to.
 
     Raises AliasMoved if the request uses an alias that does not point to this key, and RecordError for any other

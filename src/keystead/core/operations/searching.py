@@ -25,7 +25,9 @@ _KEYS_SCANNED_PER_FILTERED_PAGE: Final = 1_000
 """The number of keys that a module decrypts per page if the search filters by key state or description."""
 
 
-def plan_search_lookup(request: extension.SearchKeysRequest, account: AccountId, region: Region) -> SearchPage:
+def select_page_of_keys_to_search(
+    request: extension.SearchKeysRequest, account: AccountId, region: Region
+) -> SearchPage:
     """Return which keys to load for SearchKeys: the next page of keys that may contain the search words."""
     limit = get_page_size(extension.SEARCH_KEYS_OPERATION, request.limit)
     after = decode_marker(extension.SEARCH_KEYS_OPERATION, request.marker)
@@ -49,7 +51,7 @@ def search_keys(
         described
         for key in keys
         if not is_deleted_or_shredded(key.metadata, context.now)
-        and _matches_all_words(words, described := _build_found_key(context, key), request)
+        and _matches_all_words(words, described := _describe_key_for_search_result(context, key), request)
         and request.key_state in {None, described.key_metadata.key_state}
     ]
     page_items = found[:limit]
@@ -62,16 +64,16 @@ def search_keys(
 
 
 def _parse_words(request: extension.SearchKeysRequest) -> tuple[str, ...]:
-    return tuple([_strip_prefixes(word) for word in (request.text or "").casefold().split()])
+    return tuple([_strip_arn_and_alias_prefixes(word) for word in (request.text or "").casefold().split()])
 
 
-def _strip_prefixes(word: str) -> str:
+def _strip_arn_and_alias_prefixes(word: str) -> str:
     """Strip the ARN and ``alias/`` prefixes from a search word, because users paste whole ARNs and alias names."""
     resource = word.partition("/")[2] if word.startswith(_ARN_PREFIX) else word
     return resource.removeprefix(_ALIAS_PREFIX)
 
 
-def _build_found_key(context: OperationContext, key: VerifiedKeyRecord) -> extension.FoundKey:
+def _describe_key_for_search_result(context: OperationContext, key: VerifiedKeyRecord) -> extension.FoundKey:
     metadata = key.metadata
     return extension.FoundKey(
         key_metadata=describe_key_metadata(metadata, context.now, connected=is_key_store_connected(context, metadata)),

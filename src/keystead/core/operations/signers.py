@@ -9,9 +9,9 @@ from collections.abc import Iterable
 from keystead.core.keys.metadata import MAX_SIGNERS_PER_KEY
 from keystead.core.keys.record import VerifiedKeyRecord
 from keystead.core.operations.context import OperationContext, ValidatedPolicy
-from keystead.core.operations.lookup import Lookup, RequiredKeysLookup
+from keystead.core.operations.lookup import KeysThatMustExist, Lookup
 from keystead.core.operations.references import AliasReference, parse_key_reference, require_alias
-from keystead.core.policy.decision import UNNAMED_RESOURCE_DENIAL_SUFFIX
+from keystead.core.policy.decision import PHRASE_FOR_HIDDEN_RESOURCE
 from keystead.core.policy.malformed import build_malformed_policy_error
 from keystead.errors import ServiceError
 
@@ -30,7 +30,7 @@ def require_signature(context: OperationContext, keys: Iterable[VerifiedKeyRecor
             raise ServiceError(
                 "AccessDeniedException",
                 f"User: {context.claims.principal} is not authorized to perform: {context.claims.action}"
-                f"{f' on resource: {key.metadata.arn}' if is_own else UNNAMED_RESOURCE_DENIAL_SUFFIX} "
+                f"{f' on resource: {key.metadata.arn}' if is_own else PHRASE_FOR_HIDDEN_RESOURCE} "
                 "because the key requires one "
                 "of its "
                 "signers to sign the request with AWS Signature Version 4A",
@@ -47,7 +47,7 @@ def require_signed_after_alias_update(
     the alias within the next five minutes.
     """
     signed = context.claims.signed
-    if signed is None or not isinstance(lookup, RequiredKeysLookup):
+    if signed is None or not isinstance(lookup, KeysThatMustExist):
         return
     for key_lookup, key in zip(lookup.lookups, keys, strict=True):
         reference = key_lookup.reference

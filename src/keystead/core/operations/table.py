@@ -24,7 +24,7 @@ from keystead.core.operations.lifecycle import (
     suspension,
 )
 from keystead.core.operations.lifecycle import states as life_cycle
-from keystead.core.operations.lookup import KeyLookup, RequiredKeysLookup, TokenSelector
+from keystead.core.operations.lookup import KeyLookup, KeysThatMustExist, TokenSelector
 from keystead.core.operations.operation import (
     BatchHandlerFactory,
     CrossRegionStep,
@@ -41,18 +41,18 @@ from keystead.core.protocols.aws_json import kmip as kmip_shapes
 from keystead.errors import ServiceError
 
 
-def _plan_empty_lookup(_request: object, _account: object, _region: object) -> RequiredKeysLookup:
-    return RequiredKeysLookup()
+def _identify_no_keys(_request: object, _account: object, _region: object) -> KeysThatMustExist:
+    return KeysThatMustExist()
 
 
 def _look_up_by_id_or_alias(token: TokenSelector) -> LookupPlanner:
-    return lambda request, account, region: RequiredKeysLookup(
+    return lambda request, account, region: KeysThatMustExist(
         (KeyLookup(parse_key_reference(request.key_id, account, region), token),)
     )
 
 
 def _look_up_by_id(token: TokenSelector) -> LookupPlanner:
-    return lambda request, account, region: RequiredKeysLookup(
+    return lambda request, account, region: KeysThatMustExist(
         (KeyLookup(parse_key_id_reference(request.key_id, account, region), token),)
     )
 
@@ -76,7 +76,7 @@ def _define_crypto_operation(
         conditions=condition_keys,
         handler=handler,
         effect="use",
-        states=states.CRYPTO_OPERATION_STATE_RULE,
+        states=states.KEY_STATE_RULE_FOR_CRYPTOGRAPHY,
         cross_account=True,
         quota=quota,
         repeated=repeated,
@@ -106,9 +106,9 @@ def _define_key_store_operation(name: str, effect: OperationEffect) -> Operation
     """Define an operation that manages custom key stores."""
     return Operation(
         name=name,
-        lookup=_plan_empty_lookup,
+        lookup=_identify_no_keys,
         permissions=require_permission_without_resource(name),
-        handler=key_stores.manage_key_stores,
+        handler=key_stores.forward_to_key_store_service,
         effect=effect,
         states=None,
         rate=5.0,
@@ -124,7 +124,7 @@ def _define_batch_operation(
     """Define a batch operation, which runs ``operation`` for each of its items."""
     return Operation(
         name=name,
-        lookup=batches.make_batch_lookup_planner(operation, requests_of),
+        lookup=batches.make_key_selector_for_batch(operation, requests_of),
         permissions=authorization.get_composite_permissions,
         handler=partial(batches.perform_batch, operation, requests_of),
         states=None,
@@ -160,7 +160,7 @@ def _define_kmip_operation(
 
 _CREATE_KEY_OPERATION: Final = Operation(
     name="CreateKey",
-    lookup=_plan_empty_lookup,
+    lookup=_identify_no_keys,
     permissions=authorization.get_create_key_permissions,
     conditions=conditions.get_create_key_conditions,
     handler=creation.create_key,
@@ -169,23 +169,23 @@ _CREATE_KEY_OPERATION: Final = Operation(
     rate=5.0,
     named_principals=policies.find_named_principals,
 )
-_AUTHORIZE_ALIAS_OPERATION: Final = Operation(
+_PERMISSION_CHECK_FOR_NEW_ALIAS: Final = Operation(
     name="CreateAlias",
-    lookup=aliases.plan_alias_target_lookup,
+    lookup=aliases.identify_target_key_of_alias,
     permissions=authorization.get_create_alias_permissions,
     handler=lambda *_: OperationResult(None),
     effect="change",
-    states=states.METADATA_CHANGE_STATE_RULE,
+    states=states.KEY_STATE_RULE_FOR_METADATA_UPDATES,
 )
 """Checks only that the caller may create an alias, on behalf of another operation that stores it."""
 _DECRYPT_OPERATION: Final = Operation(
     name="Decrypt",
-    lookup=encryption.plan_decrypt_lookup,
+    lookup=encryption.identify_keys_needed_by_decrypt,
     permissions=require_permission_on_key("Decrypt"),
     conditions=conditions.get_encrypt_decrypt_conditions,
     handler=encryption.decrypt,
     effect="use",
-    states=states.CRYPTO_OPERATION_STATE_RULE,
+    states=states.KEY_STATE_RULE_FOR_CRYPTOGRAPHY,
     cross_account=True,
     quota=quotas.select_quota_by_algorithm,
 )
@@ -200,7 +200,7 @@ _ADD_NAMED_KEY_VERSION_OPERATION: Final = _define_management_operation(
     "RotateKeyOnDemand",
     named_material.add_named_key_version,
     "change",
-    states.CRYPTO_OPERATION_STATE_RULE,
+    states.KEY_STATE_RULE_FOR_CRYPTOGRAPHY,
     lookup=_look_up_by_id_or_alias("newest"),
     cross_account=False,
 )
@@ -212,33 +212,33 @@ _GENERATE_DATA_KEY_OPERATION: Final = _define_crypto_operation(
 )
 _REKEY_OPERATION: Final = Operation(
     name="ReEncrypt",
-    lookup=rekeying.plan_rekey_lookup,
+    lookup=rekeying.identify_keys_needed_by_rekey,
     permissions=authorization.get_composite_permissions,
     handler=partial(
         rekeying.rekey,
         Operation(
             name="ReEncrypt",
-            lookup=rekeying.plan_old_key_authorization_lookup,
-            permissions=rekeying.get_old_key_permissions,
-            conditions=rekeying.get_old_key_conditions,
+            lookup=rekeying.identify_source_key_to_authorize,
+            permissions=rekeying.get_permissions_needed_on_source_key,
+            conditions=rekeying.get_condition_keys_for_source_key,
             handler=lambda *_: OperationResult(None),
             effect="use",
-            states=states.CRYPTO_OPERATION_STATE_RULE,
+            states=states.KEY_STATE_RULE_FOR_CRYPTOGRAPHY,
             cross_account=True,
         ),
         Operation(
             name="ReEncrypt",
-            lookup=encryption.plan_reencrypt_lookup,
+            lookup=encryption.identify_keys_needed_by_reencrypt,
             permissions=authorization.get_reencrypt_to_permissions,
             conditions=conditions.get_reencrypt_conditions,
             handler=encryption.reencrypt,
             effect="use",
-            states=states.CRYPTO_OPERATION_STATE_RULE,
+            states=states.KEY_STATE_RULE_FOR_CRYPTOGRAPHY,
             state_checked=(0, 1),
             cross_account=True,
         ),
         _CREATE_KEY_OPERATION,
-        _AUTHORIZE_ALIAS_OPERATION,
+        _PERMISSION_CHECK_FOR_NEW_ALIAS,
     ),
     effect="change",
     states=None,
@@ -247,16 +247,20 @@ _REKEY_OPERATION: Final = Operation(
 """The ReKey operation, without recording the key's use."""
 _OPERATION_DEFINITIONS: Final = (
     _define_management_operation(
-        "CancelKeyDeletion", life_cycle.cancel_key_deletion, "change", states.CANCEL_DELETION_RULE, rate=5.0
+        "CancelKeyDeletion",
+        life_cycle.cancel_key_deletion,
+        "change",
+        states.KEY_STATE_RULE_FOR_CANCELLING_DELETION,
+        rate=5.0,
     ),
     _define_key_store_operation("ConnectCustomKeyStore", "change"),
     Operation(
         name="CreateAlias",
-        lookup=aliases.plan_create_alias_lookup,
+        lookup=aliases.identify_target_of_new_alias,
         permissions=authorization.get_create_alias_permissions,
         handler=aliases.create_alias,
         effect="change",
-        states=states.METADATA_CHANGE_STATE_RULE,
+        states=states.KEY_STATE_RULE_FOR_METADATA_UPDATES,
         rate=5.0,
     ),
     _define_key_store_operation("CreateCustomKeyStore", "change"),
@@ -280,11 +284,11 @@ _OPERATION_DEFINITIONS: Final = (
     _DECRYPT_OPERATION,
     Operation(
         name="DeleteAlias",
-        lookup=aliases.plan_delete_alias_lookup,
+        lookup=aliases.identify_target_of_deleted_alias,
         permissions=authorization.get_delete_alias_permissions,
         handler=aliases.delete_alias,
         effect="change",
-        states=states.ANY_STATE_RULE,
+        states=states.ALLOWED_IN_EVERY_KEY_STATE,
         rate=15.0,
     ),
     _define_key_store_operation("DeleteCustomKeyStore", "change"),
@@ -311,7 +315,7 @@ _OPERATION_DEFINITIONS: Final = (
         conditions=conditions.get_describe_key_conditions,
         handler=life_cycle.describe_key,
         effect="reading",
-        states=states.ANY_STATE_RULE,
+        states=states.ALLOWED_IN_EVERY_KEY_STATE,
         rate=2_000.0,
         cross_account=True,
     ),
@@ -319,20 +323,22 @@ _OPERATION_DEFINITIONS: Final = (
         "DisableKey",
         life_cycle.disable_key,
         "change",
-        states.ENABLE_DISABLE_RULE,
+        states.KEY_STATE_RULE_FOR_ENABLING_OR_DISABLING,
         rate=5.0,
-        conditions=conditions.get_idle_days_conditions,
+        conditions=conditions.get_condition_key_for_days_unused,
     ),
     _define_management_operation(
-        "DisableKeyRotation", rotation.disable_key_rotation, "change", states.ROTATION_STATE_RULE, rate=5.0
+        "DisableKeyRotation", rotation.disable_key_rotation, "change", states.KEY_STATE_RULE_FOR_ROTATION, rate=5.0
     ),
     _define_key_store_operation("DisconnectCustomKeyStore", "change"),
-    _define_management_operation("EnableKey", life_cycle.enable_key, "change", states.ENABLE_DISABLE_RULE, rate=5.0),
+    _define_management_operation(
+        "EnableKey", life_cycle.enable_key, "change", states.KEY_STATE_RULE_FOR_ENABLING_OR_DISABLING, rate=5.0
+    ),
     _define_management_operation(
         "EnableKeyRotation",
         rotation.enable_key_rotation,
         "change",
-        states.ROTATION_STATE_RULE,
+        states.KEY_STATE_RULE_FOR_ROTATION,
         rate=15.0,
         conditions=conditions.get_rotation_conditions,
     ),
@@ -371,7 +377,7 @@ _OPERATION_DEFINITIONS: Final = (
     ),
     Operation(
         name="GenerateRandom",
-        lookup=_plan_empty_lookup,
+        lookup=_identify_no_keys,
         permissions=require_permission_without_resource("GenerateRandom"),
         handler=data_keys.generate_random,
         effect="use",
@@ -379,22 +385,22 @@ _OPERATION_DEFINITIONS: Final = (
         quota=quotas.select_fixed_quota(quotas.SYMMETRIC_QUOTA),
     ),
     _define_management_operation(
-        "GetKeyLastUsage", last_usage.get_key_last_usage, "reading", states.ANY_STATE_RULE, rate=5.0
+        "GetKeyLastUsage", last_usage.get_key_last_usage, "reading", states.ALLOWED_IN_EVERY_KEY_STATE, rate=5.0
     ),
     _define_management_operation(
         "GetKeyPolicy",
         policies.get_key_policy,
         "reading",
-        states.ANY_STATE_RULE,
+        states.ALLOWED_IN_EVERY_KEY_STATE,
         rate=1_000.0,
-        conditions=conditions.get_read_policy_conditions,
+        conditions=conditions.get_condition_keys_for_reading_policy,
         rename_principals=policies.map_policy_principals,
     ),
     _define_management_operation(
         "GetKeyRotationStatus",
         rotation.get_key_rotation_status,
         "reading",
-        states.ANY_STATE_RULE,
+        states.ALLOWED_IN_EVERY_KEY_STATE,
         rate=1_000.0,
         cross_account=True,
     ),
@@ -404,7 +410,7 @@ _OPERATION_DEFINITIONS: Final = (
         "reading",
         states.allow_only_in_states("Enabled", "Disabled", "PendingImport", "Unavailable"),
         rate=1.0,
-        conditions=conditions.get_import_parameters_conditions,
+        conditions=conditions.get_condition_keys_for_wrapping_key,
     ),
     Operation(
         name="GetPublicKey",
@@ -431,23 +437,23 @@ _OPERATION_DEFINITIONS: Final = (
         permissions=authorization.get_composite_permissions,
         handler=permissions.check_permissions,
         effect="reading",
-        states=states.ANY_STATE_RULE,
+        states=states.ALLOWED_IN_EVERY_KEY_STATE,
         rate=50.0,
     ),
     Operation(
         name=extension.CONFIRM_HANDOVER_OPERATION,
         lookup=_look_up_by_id("all"),
         permissions=authorization.get_suspend_key_permissions,
-        handler=suspension.confirm_handover,
+        handler=suspension.confirm_owner_has_key_material,
         effect="change",
-        states=states.METADATA_CHANGE_STATE_RULE,
+        states=states.KEY_STATE_RULE_FOR_METADATA_UPDATES,
         rate=5.0,
     ),
     Operation(
         name=extension.COUNT_EVENTS_OPERATION,
-        lookup=_plan_empty_lookup,
+        lookup=_identify_no_keys,
         permissions=authorization.get_lookup_events_permissions,
-        handler=events.sign_event_count_authorization,
+        handler=events.authorize_counting_audit_events,
         effect="reading",
         states=None,
         rate=2.0,
@@ -455,12 +461,12 @@ _OPERATION_DEFINITIONS: Final = (
     ),
     Operation(
         name=extension.CREATE_KEY_OPERATION,
-        lookup=named_material.plan_named_key_lookup,
+        lookup=named_material.identify_existing_key_by_alias,
         permissions=authorization.get_composite_permissions,
         handler=partial(
-            named_material.create_named_key,
+            named_material.create_key_or_add_version,
             _CREATE_KEY_OPERATION,
-            _AUTHORIZE_ALIAS_OPERATION,
+            _PERMISSION_CHECK_FOR_NEW_ALIAS,
             _ADD_NAMED_KEY_VERSION_OPERATION,
         ),
         effect="change",
@@ -471,7 +477,7 @@ _OPERATION_DEFINITIONS: Final = (
     ),
     Operation(
         name=kmip_shapes.CREATE_KMIP_OBJECTS_OPERATION,
-        lookup=_plan_empty_lookup,
+        lookup=_identify_no_keys,
         permissions=kmip.get_create_permissions,
         conditions=kmip.get_create_conditions,
         handler=kmip.create_objects,
@@ -486,12 +492,12 @@ _OPERATION_DEFINITIONS: Final = (
         permissions=authorization.get_delete_shredding_rule_permissions,
         handler=shredding.delete_shredding_rule,
         effect="change",
-        states=states.ANY_STATE_RULE,
+        states=states.ALLOWED_IN_EVERY_KEY_STATE,
         rate=5.0,
     ),
     Operation(
         name=extension.DESCRIBE_DOMAIN_OPERATION,
-        lookup=_plan_empty_lookup,
+        lookup=_identify_no_keys,
         permissions=authorization.get_describe_domain_permissions,
         handler=domain.authorize_describe_domain,
         effect="reading",
@@ -504,14 +510,14 @@ _OPERATION_DEFINITIONS: Final = (
         "DescribeKey",
         kmip.describe_object,
         "reading",
-        states.METADATA_CHANGE_STATE_RULE,
-        lookup=kmip.plan_describe_lookup,
+        states.KEY_STATE_RULE_FOR_METADATA_UPDATES,
+        lookup=kmip.identify_kmip_object_to_describe,
     ),
     Operation(
         name=extension.DESCRIBE_PLACEMENT_OPERATION,
-        lookup=_plan_empty_lookup,
+        lookup=_identify_no_keys,
         permissions=require_permission_without_resource("ListKeys"),
-        handler=placement.describe_placement,
+        handler=placement.describe_where_keys_are_kept,
         effect="reading",
         states=None,
         rate=5.0,
@@ -522,7 +528,7 @@ _OPERATION_DEFINITIONS: Final = (
         permissions=require_permission_on_key("DescribeKey"),
         handler=shredding.describe_shredding,
         effect="reading",
-        states=states.ANY_STATE_RULE,
+        states=states.ALLOWED_IN_EVERY_KEY_STATE,
         rate=5.0,
         allows_shredded_keys=True,
     ),
@@ -532,7 +538,7 @@ _OPERATION_DEFINITIONS: Final = (
         permissions=require_permission_on_key("DescribeKey"),
         handler=suspension.describe_suspension,
         effect="reading",
-        states=states.ANY_STATE_RULE,
+        states=states.ALLOWED_IN_EVERY_KEY_STATE,
         rate=5.0,
     ),
     _define_kmip_operation(
@@ -540,15 +546,15 @@ _OPERATION_DEFINITIONS: Final = (
         "ScheduleKeyDeletion",
         kmip.destroy_object,
         "change",
-        states.SCHEDULE_DELETION_RULE,
+        states.KEY_STATE_RULE_FOR_SCHEDULING_DELETION,
         conditions=kmip.get_destroy_conditions,
     ),
     Operation(
         name=extension.ENCRYPT_OPERATION,
-        lookup=named_material.plan_encrypt_lookup,
+        lookup=named_material.identify_encryption_key,
         permissions=authorization.get_composite_permissions,
         handler=partial(
-            named_material.encrypt_with_named_material, _ENCRYPT_OPERATION, _ADD_NAMED_KEY_VERSION_OPERATION
+            named_material.encrypt_with_chosen_key_version, _ENCRYPT_OPERATION, _ADD_NAMED_KEY_VERSION_OPERATION
         ),
         first_action="kms:Encrypt",
         effect="change",
@@ -563,14 +569,14 @@ _OPERATION_DEFINITIONS: Final = (
         permissions=authorization.get_shred_key_permissions,
         handler=key_material.end_key_material,
         effect="change",
-        states=states.ANY_STATE_RULE,
+        states=states.ALLOWED_IN_EVERY_KEY_STATE,
         rate=5.0,
     ),
     _define_batch_operation(
         extension.GENERATE_DATA_KEY_BATCH_OPERATION, _GENERATE_DATA_KEY_OPERATION, batches.build_data_key_requests
     ),
     _define_kmip_operation(
-        kmip_shapes.GET_KMIP_OBJECT_OPERATION, "Decrypt", kmip.get_object, "use", states.CRYPTO_OPERATION_STATE_RULE
+        kmip_shapes.GET_KMIP_OBJECT_OPERATION, "Decrypt", kmip.get_object, "use", states.KEY_STATE_RULE_FOR_CRYPTOGRAPHY
     ),
     Operation(
         name=extension.HAND_OVER_KEY_OPERATION,
@@ -578,7 +584,7 @@ _OPERATION_DEFINITIONS: Final = (
         permissions=authorization.get_suspend_key_permissions,
         handler=suspension.hand_over_key,
         effect="change",
-        states=states.METADATA_CHANGE_STATE_RULE,
+        states=states.KEY_STATE_RULE_FOR_METADATA_UPDATES,
         rate=5.0,
     ),
     Operation(
@@ -587,12 +593,12 @@ _OPERATION_DEFINITIONS: Final = (
         permissions=require_permission_on_key("ListKeyRotations"),
         handler=key_material.list_key_materials,
         effect="reading",
-        states=states.ANY_STATE_RULE,
+        states=states.ALLOWED_IN_EVERY_KEY_STATE,
         rate=100.0,
     ),
     Operation(
         name=kmip_shapes.LIST_KMIP_OBJECTS_OPERATION,
-        lookup=kmip.plan_list_lookup,
+        lookup=kmip.select_page_of_kmip_objects,
         permissions=require_permission_without_resource("ListKeys"),
         handler=kmip.list_objects,
         effect="reading",
@@ -601,9 +607,9 @@ _OPERATION_DEFINITIONS: Final = (
     ),
     Operation(
         name=extension.LOOKUP_EVENTS_OPERATION,
-        lookup=_plan_empty_lookup,
+        lookup=_identify_no_keys,
         permissions=authorization.get_lookup_events_permissions,
-        handler=events.sign_event_lookup_authorization,
+        handler=events.authorize_reading_audit_events,
         effect="reading",
         states=None,
         rate=2.0,
@@ -615,14 +621,14 @@ _OPERATION_DEFINITIONS: Final = (
         permissions=authorization.get_shred_key_permissions,
         handler=shredding.put_shredding_rule,
         effect="change",
-        states=states.ANY_STATE_RULE,
+        states=states.ALLOWED_IN_EVERY_KEY_STATE,
         rate=5.0,
     ),
     Operation(
         name=extension.REKEY_OPERATION,
-        lookup=rekeying.plan_rekey_lookup,
+        lookup=rekeying.identify_keys_needed_by_rekey,
         permissions=authorization.get_composite_permissions,
-        handler=partial(rekeying.perform_single_rekey, _REKEY_OPERATION),
+        handler=partial(rekeying.rekey_and_record_last_use, _REKEY_OPERATION),
         effect="change",
         states=None,
         cross_account=True,
@@ -642,12 +648,12 @@ _OPERATION_DEFINITIONS: Final = (
         permissions=authorization.get_reinstate_key_permissions,
         handler=suspension.reinstate_key,
         effect="change",
-        states=states.METADATA_CHANGE_STATE_RULE,
+        states=states.KEY_STATE_RULE_FOR_METADATA_UPDATES,
         rate=5.0,
     ),
     Operation(
         name=extension.SEARCH_KEYS_OPERATION,
-        lookup=searching.plan_search_lookup,
+        lookup=searching.select_page_of_keys_to_search,
         permissions=authorization.get_search_keys_permissions,
         handler=searching.search_keys,
         effect="reading",
@@ -660,7 +666,7 @@ _OPERATION_DEFINITIONS: Final = (
         permissions=authorization.get_shred_key_permissions,
         handler=shredding.shred_key,
         effect="change",
-        states=states.ANY_STATE_RULE,
+        states=states.ALLOWED_IN_EVERY_KEY_STATE,
         rate=5.0,
         allows_shredded_keys=True,
     ),
@@ -671,7 +677,7 @@ _OPERATION_DEFINITIONS: Final = (
         conditions=conditions.get_suspend_key_conditions,
         handler=suspension.suspend_key,
         effect="change",
-        states=states.METADATA_CHANGE_STATE_RULE,
+        states=states.KEY_STATE_RULE_FOR_METADATA_UPDATES,
         rate=5.0,
     ),
     _define_kmip_operation(
@@ -679,15 +685,15 @@ _OPERATION_DEFINITIONS: Final = (
         "TagResource",
         kmip.update_object,
         "change",
-        states.METADATA_CHANGE_STATE_RULE,
+        states.KEY_STATE_RULE_FOR_METADATA_UPDATES,
     ),
     Operation(
         name="ListAliases",
-        lookup=listing.plan_list_aliases_lookup,
+        lookup=listing.select_page_of_aliases,
         permissions=require_permission_without_resource("ListAliases"),
         handler=listing.list_aliases,
         effect="reading",
-        states=states.ANY_STATE_RULE,
+        states=states.ALLOWED_IN_EVERY_KEY_STATE,
         rate=500.0,
         state_checked=(),  # an alias may point to no key
     ),
@@ -695,7 +701,7 @@ _OPERATION_DEFINITIONS: Final = (
         "ListGrants",
         grants.list_grants,
         "reading",
-        states.ANY_STATE_RULE,
+        states.ALLOWED_IN_EVERY_KEY_STATE,
         rate=100.0,
         conditions=conditions.get_grant_management_conditions,
         named_principals=grants.find_named_principals,
@@ -703,14 +709,14 @@ _OPERATION_DEFINITIONS: Final = (
         cross_account=True,
     ),
     _define_management_operation(
-        "ListKeyPolicies", policies.list_key_policies, "reading", states.ANY_STATE_RULE, rate=100.0
+        "ListKeyPolicies", policies.list_key_policies, "reading", states.ALLOWED_IN_EVERY_KEY_STATE, rate=100.0
     ),
     _define_management_operation(
-        "ListKeyRotations", rotation.list_key_rotations, "reading", states.ANY_STATE_RULE, rate=100.0
+        "ListKeyRotations", rotation.list_key_rotations, "reading", states.ALLOWED_IN_EVERY_KEY_STATE, rate=100.0
     ),
     Operation(
         name="ListKeys",
-        lookup=listing.plan_list_keys_lookup,
+        lookup=listing.select_page_of_keys,
         permissions=require_permission_without_resource("ListKeys"),
         handler=listing.list_keys,
         effect="reading",
@@ -718,12 +724,12 @@ _OPERATION_DEFINITIONS: Final = (
         rate=500.0,
     ),
     _define_management_operation(
-        "ListResourceTags", tags.list_resource_tags, "reading", states.ANY_STATE_RULE, rate=2_000.0
+        "ListResourceTags", tags.list_resource_tags, "reading", states.ALLOWED_IN_EVERY_KEY_STATE, rate=2_000.0
     ),
     Operation(
         name="ListRetirableGrants",
-        lookup=listing.plan_retirable_grants_lookup,
-        permissions=listing.get_list_retirable_permissions,
+        lookup=listing.select_keys_with_retirable_grants,
+        permissions=listing.get_permission_to_list_retirable_grants,
         handler=listing.list_retirable_grants,
         effect="reading",
         states=None,
@@ -736,19 +742,19 @@ _OPERATION_DEFINITIONS: Final = (
         "PutKeyPolicy",
         policies.put_key_policy,
         "change",
-        states.ANY_STATE_RULE,
+        states.ALLOWED_IN_EVERY_KEY_STATE,
         rate=15.0,
-        conditions=conditions.get_put_policy_conditions,
+        conditions=conditions.get_condition_keys_for_setting_policy,
         named_principals=policies.find_named_principals,
     ),
     Operation(
         name="ReEncrypt",
-        lookup=encryption.plan_reencrypt_lookup,
+        lookup=encryption.identify_keys_needed_by_reencrypt,
         permissions=authorization.get_reencrypt_permissions,
         conditions=conditions.get_reencrypt_conditions,
         handler=encryption.reencrypt,
         effect="use",
-        states=states.CRYPTO_OPERATION_STATE_RULE,
+        states=states.KEY_STATE_RULE_FOR_CRYPTOGRAPHY,
         state_checked=(0, 1),
         cross_account=True,
         quota=quotas.select_quota_by_algorithm,
@@ -769,13 +775,13 @@ _OPERATION_DEFINITIONS: Final = (
             lambda request: str(request.replica_region),
             Operation(
                 name="ReplicateKey",
-                lookup=replication.plan_former_replica_lookup,
+                lookup=replication.identify_replica_to_replace,
                 permissions=authorization.get_composite_permissions,
                 handler=partial(
                     replication.make_replica,
                     replace(
                         _CREATE_KEY_OPERATION,
-                        conditions=conditions.get_create_replica_conditions,
+                        conditions=conditions.get_condition_keys_for_new_replica,
                         handler=lambda *_: OperationResult(None),
                     ),
                 ),
@@ -787,11 +793,11 @@ _OPERATION_DEFINITIONS: Final = (
     ),
     Operation(
         name="RetireGrant",
-        lookup=grants.plan_retire_grant_lookup,
+        lookup=grants.identify_key_of_grant_to_retire,
         permissions=authorization.get_retire_grant_permissions,
         handler=grants.retire_grant,
         effect="change",
-        states=states.ANY_STATE_RULE,
+        states=states.ALLOWED_IN_EVERY_KEY_STATE,
         rate=50.0,
         cross_account=True,
     ),
@@ -799,7 +805,7 @@ _OPERATION_DEFINITIONS: Final = (
         "RevokeGrant",
         grants.revoke_grant,
         "change",
-        states.ANY_STATE_RULE,
+        states.ALLOWED_IN_EVERY_KEY_STATE,
         rate=50.0,
         conditions=conditions.get_grant_management_conditions,
         cross_account=True,
@@ -808,7 +814,7 @@ _OPERATION_DEFINITIONS: Final = (
         "RotateKeyOnDemand",
         rotation.rotate_key_on_demand,
         "change",
-        states.CRYPTO_OPERATION_STATE_RULE,
+        states.KEY_STATE_RULE_FOR_CRYPTOGRAPHY,
         rate=5.0,
         lookup=_look_up_by_id("pending"),
     ),
@@ -816,7 +822,7 @@ _OPERATION_DEFINITIONS: Final = (
         "ScheduleKeyDeletion",
         life_cycle.schedule_key_deletion,
         "change",
-        states.SCHEDULE_DELETION_RULE,
+        states.KEY_STATE_RULE_FOR_SCHEDULING_DELETION,
         rate=15.0,
         conditions=conditions.get_schedule_deletion_conditions,
     ),
@@ -827,37 +833,41 @@ _OPERATION_DEFINITIONS: Final = (
         "TagResource",
         tags.tag_resource,
         "change",
-        states.METADATA_CHANGE_STATE_RULE,
+        states.KEY_STATE_RULE_FOR_METADATA_UPDATES,
         rate=10.0,
-        conditions=conditions.get_tag_resource_conditions,
+        conditions=conditions.get_condition_keys_for_tagging,
     ),
     _define_management_operation(
         "UntagResource",
         tags.untag_resource,
         "change",
-        states.METADATA_CHANGE_STATE_RULE,
+        states.KEY_STATE_RULE_FOR_METADATA_UPDATES,
         rate=5.0,
-        conditions=conditions.get_untag_resource_conditions,
+        conditions=conditions.get_condition_keys_for_untagging,
     ),
     Operation(
         name="UpdateAlias",
-        lookup=aliases.plan_update_alias_lookup,
+        lookup=aliases.identify_old_and_new_alias_targets,
         permissions=authorization.get_update_alias_permissions,
         handler=aliases.update_alias,
         effect="change",
-        states=states.METADATA_CHANGE_STATE_RULE,
+        states=states.KEY_STATE_RULE_FOR_METADATA_UPDATES,
         rate=5.0,
         state_checked=(1,),
     ),
     _define_key_store_operation("UpdateCustomKeyStore", "change"),
     _define_management_operation(
-        "UpdateKeyDescription", life_cycle.update_key_description, "change", states.METADATA_CHANGE_STATE_RULE, rate=5.0
+        "UpdateKeyDescription",
+        life_cycle.update_key_description,
+        "change",
+        states.KEY_STATE_RULE_FOR_METADATA_UPDATES,
+        rate=5.0,
     ),
     _define_management_operation(
         "UpdatePrimaryRegion",
         replication.update_primary_region,
         "change",
-        states.CRYPTO_OPERATION_STATE_RULE,
+        states.KEY_STATE_RULE_FOR_CRYPTOGRAPHY,
         rate=5.0,
         conditions=conditions.get_primary_region_conditions,
         other_region=CrossRegionStep(
@@ -866,8 +876,8 @@ _OPERATION_DEFINITIONS: Final = (
                 "UpdatePrimaryRegion",
                 replication.accept_promotion_to_primary,
                 "change",
-                states.CRYPTO_OPERATION_STATE_RULE,
-                lookup=replication.plan_related_key_lookup,
+                states.KEY_STATE_RULE_FOR_CRYPTOGRAPHY,
+                lookup=replication.identify_replica_to_promote,
                 conditions=conditions.get_primary_region_conditions,
             ),
         ),

@@ -12,16 +12,18 @@ from keystead.errors import ServiceError
 MAX_EVALUATION_STEPS: Final = 100_000
 """Limit for one decision, or for parsing one policy. A step takes 0.1 to 0.4 µs."""
 T = TypeVar("T")
-MAX_UNTHROTTLED_EVALUATION_STEPS: Final = 2_000
+MAX_STEPS_EXEMPT_FROM_RATE_LIMIT: Final = 2_000
 """Work of up to this many steps is never throttled or charged. Nearly every policy needs fewer."""
 EVALUATION_STEPS_PER_MS: Final = 1_000
 """Sustained rate of steps that one account may use."""
-MAX_BURST_MS: Final = 250
+CPU_BURST_ALLOWANCE_PER_ACCOUNT_MS: Final = 250
 """How far an account may get ahead of its sustained rate before it is throttled."""
-_MAX_EVALUATION_BACKLOG_MS: Final = MAX_BURST_MS + MAX_EVALUATION_STEPS // EVALUATION_STEPS_PER_MS
+_MAX_CPU_OVERUSE_PER_ACCOUNT_MS: Final = (
+    CPU_BURST_ALLOWANCE_PER_ACCOUNT_MS + MAX_EVALUATION_STEPS // EVALUATION_STEPS_PER_MS
+)
 
 
-class Budget:
+class PolicyEvaluationBudget:
     """The steps that remain for one policy decision, or for parsing one policy."""
 
     __slots__ = ("_limit", "left")
@@ -64,7 +66,7 @@ class EvaluationThrottle:
         self._debt_until: dict[str, int] = {}
         """For each account, the time in milliseconds until which its rate is already used up."""
 
-    def run(self, account: str, now: int, work: Callable[[Budget], T]) -> T:
+    def run(self, account: str, now: int, work: Callable[[PolicyEvaluationBudget], T]) -> T:
         """Call ``work`` with a budget, charge the steps it spent to the account, and return its result.
 
         Raises:
@@ -72,11 +74,15 @@ class EvaluationThrottle:
                 ``MAX_STEPS_EXEMPT_FROM_RATE_LIMIT``. Exceptions of ``work`` propagate.
         """
         debt_ms = self._get_backlog_ms(account, now)
-        budget = Budget(MAX_UNTHROTTLED_EVALUATION_STEPS) if debt_ms > MAX_BURST_MS else Budget()
+        budget = (
+            PolicyEvaluationBudget(MAX_STEPS_EXEMPT_FROM_RATE_LIMIT)
+            if debt_ms > CPU_BURST_ALLOWANCE_PER_ACCOUNT_MS
+            else PolicyEvaluationBudget()
+        )
         try:
             return work(budget)
         finally:
-            if budget.spent > MAX_UNTHROTTLED_EVALUATION_STEPS:
+            if budget.spent > MAX_STEPS_EXEMPT_FROM_RATE_LIMIT:
                 self._debt_until = {
                     account: debt_until
                     for account, debt_until in self._debt_until.items()
@@ -87,4 +93,4 @@ class EvaluationThrottle:
     def _get_backlog_ms(self, account: str, now: int) -> int:
         debt_ms = self._debt_until.get(account, now) - now
         # A backlog above the maximum can only mean that the clock was set back, so it is ignored.
-        return debt_ms if 0 < debt_ms <= _MAX_EVALUATION_BACKLOG_MS else 0
+        return debt_ms if 0 < debt_ms <= _MAX_CPU_OVERUSE_PER_ACCOUNT_MS else 0

@@ -6,16 +6,16 @@ from typing import Final, TypeAlias
 
 import msgspec
 
-from keystead.core.policy.budget import Budget
+from keystead.core.policy.budget import PolicyEvaluationBudget
 from keystead.core.policy.condition_keys import ConditionValues
-from keystead.core.policy.conditions import RequiredConditionValues, compile_condition, find_required_value
+from keystead.core.policy.conditions import RequiredConditionValues, compile_condition, find_required_condition_values
 from keystead.core.policy.decision import MatchedStatement
 from keystead.core.policy.document import Effect, PolicyDocument, PolicyElementValues, PolicyKind, Statement
 from keystead.core.policy.operators import compile_resource_pattern, match_any_resource
 from keystead.core.policy.patterns import compile_matcher, parse_pattern
 from keystead.core.policy.principals import Principal, PrincipalMatch
 from keystead.core.policy.request import EvaluationRequest
-from keystead.core.policy.variables import ConditionTest, build_variable_guard, find_variables
+from keystead.core.policy.variables import ConditionTest, find_variables, handle_missing_or_multiple_values
 
 StatementMatch: TypeAlias = tuple[PrincipalMatch, MatchedStatement | None]
 """How directly a policy names the principal, and the statement that names it."""
@@ -25,7 +25,7 @@ StatementIndex: TypeAlias = Mapping[str, Mapping[str, Sequence["CompiledStatemen
 
 _PRINCIPAL_NOT_MATCHED: Final = PrincipalMatch.NOT
 _NO_MATCH: Final[StatementMatch] = (_PRINCIPAL_NOT_MATCHED, None)
-_ACTION_PATTERN_COST_STEPS: Final = 8
+_CPU_COST_PER_ACTION_PATTERN: Final = 8
 """Cost of compiling one action pattern."""
 
 
@@ -36,14 +36,14 @@ class CompiledStatement(msgspec.Struct, frozen=True, gc=False):
     reason: MatchedStatement
     match_principal: Callable[[Principal], PrincipalMatch]
     """Returns how directly the statement names a principal; always DIRECT for a policy attached to the principal."""
-    covers_resource: Callable[[EvaluationRequest, Budget], bool]
+    covers_resource: Callable[[EvaluationRequest, PolicyEvaluationBudget], bool]
     """Returns whether the statement applies to the request's resource."""
     conditions: tuple[ConditionTest, ...]
     required_value: RequiredConditionValues | None
     """A condition value that the request needs for the statement to match, if known."""
 
     def match_request(
-        self, request: EvaluationRequest, budget: Budget, above: PrincipalMatch = _PRINCIPAL_NOT_MATCHED
+        self, request: EvaluationRequest, budget: PolicyEvaluationBudget, above: PrincipalMatch = _PRINCIPAL_NOT_MATCHED
     ) -> PrincipalMatch:
         """Match the statement against a request, and return how its Principal element names the caller.
 
@@ -87,7 +87,9 @@ class StatementSet:
         self._indexed_mask: Final = sum(1 << statement.reason.statement for statement in self._indexed)
         self._index: Final = index_statements
 
-    def match(self, request: EvaluationRequest, budget: Budget, enough: PrincipalMatch) -> StatementMatch:
+    def match(
+        self, request: EvaluationRequest, budget: PolicyEvaluationBudget, enough: PrincipalMatch
+    ) -> StatementMatch:
         """Return the matching statement whose Principal names the caller most specifically.
 
         An exact ARN, for example, is more specific than an account. The search stops early once a statement reaches the
@@ -97,15 +99,15 @@ class StatementSet:
             ServiceError: LimitExceededException if the budget is exhausted.
         """
         best = (
-            _find_most_direct_match(self._unindexed, request, budget, enough, _NO_MATCH)
+            _find_best_matching_statement(self._unindexed, request, budget, enough, _NO_MATCH)
             if self._unindexed
             else _NO_MATCH
         )
-        if self._indexed and best[0] < enough and self._may_match_caller_more_directly(request.principal, best[0]):
-            return _find_most_direct_match(self._find_candidates(request), request, budget, enough, best)
+        if self._indexed and best[0] < enough and self._may_have_better_principal_match(request.principal, best[0]):
+            return _find_best_matching_statement(self._find_candidates(request), request, budget, enough, best)
         return best
 
-    def _may_match_caller_more_directly(self, caller: Principal, above: PrincipalMatch) -> bool:
+    def _may_have_better_principal_match(self, caller: Principal, above: PrincipalMatch) -> bool:
         """Whether any statement in the index names the caller more specifically than the best match so far.
 
         The argument ``above`` is that best match. The index holds the statements that require a particular value of a
@@ -130,10 +132,10 @@ class StatementSet:
         return found
 
 
-def _find_most_direct_match(
+def _find_best_matching_statement(
     statements: Iterable[CompiledStatement],
     request: EvaluationRequest,
-    budget: Budget,
+    budget: PolicyEvaluationBudget,
     enough: PrincipalMatch,
     best: StatementMatch,
 ) -> StatementMatch:
@@ -156,7 +158,7 @@ def index_statements(statements: Iterable[CompiledStatement]) -> StatementIndex:
     return found
 
 
-class ActionStatements(msgspec.Struct, frozen=True, gc=False):
+class StatementsForOneAction(msgspec.Struct, frozen=True, gc=False):
     """The Deny and Allow statements of a policy that apply to one action."""
 
     denies: StatementSet
@@ -172,18 +174,18 @@ class CompiledPolicy:
         self.kind: Final = kind
         self.statements: Final = statements
         self._index: Final = index_statements(statements)
-        self._selected: dict[str, ActionStatements] = {}
+        self._selected: dict[str, StatementsForOneAction] = {}
 
-    def select(self, action: str, budget: Budget) -> ActionStatements:
+    def get_statements_for_action(self, action: str, budget: PolicyEvaluationBudget) -> StatementsForOneAction:
         """Return the statements that apply to an action, from the cache if possible."""
         found = self._selected.get(action)
         if found is None:
-            found = self._selected[action] = self._select_uncached(action, budget)
+            found = self._selected[action] = self._filter_statements_by_action(action, budget)
         return found
 
-    def _select_uncached(self, action: str, budget: Budget) -> ActionStatements:
+    def _filter_statements_by_action(self, action: str, budget: PolicyEvaluationBudget) -> StatementsForOneAction:
         applicable = [statement for statement in self.statements if covers_action(statement.source, action, budget)]
-        return ActionStatements(
+        return StatementsForOneAction(
             StatementSet(
                 (statement for statement in applicable if statement.source.effect is Effect.DENY), self._index
             ),
@@ -193,13 +195,13 @@ class CompiledPolicy:
         )
 
 
-def covers_action(statement: Statement, action: str, budget: Budget) -> bool:
+def covers_action(statement: Statement, action: str, budget: PolicyEvaluationBudget) -> bool:
     """Whether the statement's Action or NotAction element covers this action, ignoring case."""
     actions = statement.actions
     if actions is None:
         return False
     lowered = action.lower()
-    budget.spend(_ACTION_PATTERN_COST_STEPS * len(actions.texts))
+    budget.spend(_CPU_COST_PER_ACTION_PATTERN * len(actions.texts))
     return (
         any(compile_matcher(parse_pattern(text.lower()))(lowered, budget) for text in actions.texts)
         is not actions.negated
@@ -233,7 +235,7 @@ def _compile_statement(statement: Statement, position: int, document: PolicyDocu
             compile_condition(condition, variables=document.supports_variables, allow=allow)
             for condition in statement.conditions
         ),
-        find_required_value(statement.conditions),
+        find_required_condition_values(statement.conditions),
     )
 
 
@@ -254,7 +256,7 @@ def _compile_principal_test(statement: Statement) -> Callable[[Principal], Princ
 
 def _compile_resource_test(
     listed: PolicyElementValues | None, *, variables: bool, allow: bool
-) -> Callable[[EvaluationRequest, Budget], bool]:
+) -> Callable[[EvaluationRequest, PolicyEvaluationBudget], bool]:
     if listed is None:
         return lambda _request, _budget: False
     tests = [compile_resource_pattern(text, variables=variables) for text in listed.texts]
@@ -262,11 +264,11 @@ def _compile_resource_test(
     if match_any_resource in tests:
         return lambda _request, _budget: not negated
 
-    def covers(request: EvaluationRequest, context: ConditionValues, budget: Budget) -> bool:
+    def covers(request: EvaluationRequest, context: ConditionValues, budget: PolicyEvaluationBudget) -> bool:
         return any(test(request.resource, context, budget) for test in tests) is not negated
 
     used_variables = find_variables(listed.texts, variables=variables)
     if not used_variables:
         return lambda request, budget: covers(request, request.context, budget)
-    guarded = build_variable_guard(used_variables, negated=negated, allow=allow)
+    guarded = handle_missing_or_multiple_values(used_variables, negated=negated, allow=allow)
     return lambda request, budget: guarded(partial(covers, request))(request.context, budget)

@@ -6,12 +6,12 @@ from typing import Final, Literal, TypeAlias
 
 import msgspec
 
-from keystead.core.policy.budget import Budget
+from keystead.core.policy.budget import PolicyEvaluationBudget
 from keystead.core.policy.condition_keys import ConditionValues, fold_case
 from keystead.core.policy.literals import parse_boolean
 from keystead.core.policy.malformed import build_invalid_value_error, build_malformed_policy_error, quote_value
 from keystead.core.policy.operators import OPERATORS, ValueTest, compile_comparison
-from keystead.core.policy.variables import ConditionTest, build_variable_guard, find_variables
+from keystead.core.policy.variables import ConditionTest, find_variables, handle_missing_or_multiple_values
 
 Qualifier: TypeAlias = Literal["ForAllValues", "ForAnyValue", ""]
 
@@ -128,8 +128,8 @@ def compile_condition(condition: Condition, *, variables: bool, allow: bool) -> 
     negated = OPERATORS[condition.operator].negated
     matches = compile_comparison(condition.operator, condition.values, variables=variables)
     used_variables = find_variables(condition.values, variables=variables)
-    guarded = build_variable_guard(used_variables, key, negated=negated, allow=allow)
-    return guarded(_TESTS_BY_QUALIFIER[condition.qualifier](key, matches, negated, condition.if_exists))
+    guarded = handle_missing_or_multiple_values(used_variables, key, negated=negated, allow=allow)
+    return guarded(_COMPILERS_BY_SET_OPERATOR[condition.qualifier](key, matches, negated, condition.if_exists))
 
 
 class RequiredConditionValues(msgspec.Struct, frozen=True, gc=False):
@@ -139,7 +139,7 @@ class RequiredConditionValues(msgspec.Struct, frozen=True, gc=False):
     values: tuple[str, ...]
 
 
-def find_required_value(conditions: Iterable[Condition]) -> RequiredConditionValues | None:
+def find_required_condition_values(conditions: Iterable[Condition]) -> RequiredConditionValues | None:
     """Find a StringEquals condition that accepts only a few constants, and return its condition key and values.
 
     Returns None if there is no such condition.
@@ -167,7 +167,7 @@ def _compile_null_test(key: str, values: Iterable[str]) -> ConditionTest:
 def _compile_single_value_test(key: str, matches: ValueTest, negated: bool, if_exists: bool) -> ConditionTest:  # noqa: FBT001, passed by position
     when_absent = negated or if_exists
 
-    def test(context: ConditionValues, budget: Budget) -> bool:
+    def test(context: ConditionValues, budget: PolicyEvaluationBudget) -> bool:
         values = context.get(key, ())
         if isinstance(values, str):
             return matches(values, context, budget) is not negated
@@ -180,7 +180,7 @@ def _compile_single_value_test(key: str, matches: ValueTest, negated: bool, if_e
 
 
 def _compile_for_all_values_test(key: str, matches: ValueTest, negated: bool, _if_exists: bool) -> ConditionTest:  # noqa: FBT001, passed by position
-    def test(context: ConditionValues, budget: Budget) -> bool:
+    def test(context: ConditionValues, budget: PolicyEvaluationBudget) -> bool:
         values = _get_values_as_tuple(context, key)
         budget.spend(len(values))
         return all(matches(value, context, budget) is not negated for value in values)
@@ -189,7 +189,7 @@ def _compile_for_all_values_test(key: str, matches: ValueTest, negated: bool, _i
 
 
 def _compile_for_any_value_test(key: str, matches: ValueTest, negated: bool, if_exists: bool) -> ConditionTest:  # noqa: FBT001, passed by position
-    def test(context: ConditionValues, budget: Budget) -> bool:
+    def test(context: ConditionValues, budget: PolicyEvaluationBudget) -> bool:
         values = _get_values_as_tuple(context, key)
         budget.spend(len(values))
         return any(matches(value, context, budget) is not negated for value in values) if values else if_exists
@@ -202,7 +202,7 @@ def _get_values_as_tuple(context: ConditionValues, key: str) -> tuple[str, ...]:
     return (values,) if isinstance(values, str) else values
 
 
-_TESTS_BY_QUALIFIER: Final[dict[str, Callable[[str, ValueTest, bool, bool], ConditionTest]]] = {
+_COMPILERS_BY_SET_OPERATOR: Final[dict[str, Callable[[str, ValueTest, bool, bool], ConditionTest]]] = {
     "": _compile_single_value_test,
     "ForAllValues": _compile_for_all_values_test,
     "ForAnyValue": _compile_for_any_value_test,

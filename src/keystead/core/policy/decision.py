@@ -10,8 +10,8 @@ from keystead.errors import ServiceError
 
 DESCRIBE_DOMAIN_ACTION: Final = "keystead:DescribeDomain"
 """An account has this permission only if the operators grant it explicitly (ADR 0066)."""
-UNNAMED_RESOURCE_DENIAL_SUFFIX: Final = " on this resource"
-CIPHERTEXT_RESOURCE_MESSAGE_SUFFIX: Final = " on the resource associated with this ciphertext"
+PHRASE_FOR_HIDDEN_RESOURCE: Final = " on this resource"
+PHRASE_FOR_KEY_OF_CIPHERTEXT: Final = " on the resource associated with this ciphertext"
 """Stands in an error message in place of the ARN of a key that must not be revealed."""
 _UNKNOWN_RESOURCE_REASON: Final = (
     "because the resource does not exist in this Region, no resource-based policies allow access, "
@@ -100,7 +100,7 @@ class AccessDenied(ServiceError):
             else format_denial_reason(decision, request)
         )
         resource_text = (
-            UNNAMED_RESOURCE_DENIAL_SUFFIX if self._reason is _UNKNOWN_RESOURCE_REASON else _format_resource(request)
+            PHRASE_FOR_HIDDEN_RESOURCE if self._reason is _UNKNOWN_RESOURCE_REASON else _format_resource(request)
         )
         super().__init__(
             "AccessDeniedException",
@@ -122,14 +122,12 @@ class AccessDenied(ServiceError):
             return self
         return ServiceError(
             self.code,
-            _format_denial_message(
-                request.principal.arn, request.action, CIPHERTEXT_RESOURCE_MESSAGE_SUFFIX, self._reason
-            ),
+            _format_denial_message(request.principal.arn, request.action, PHRASE_FOR_KEY_OF_CIPHERTEXT, self._reason),
         )
 
 
 def build_unknown_resource_error(
-    principal: str, action: str, resource_text: str = UNNAMED_RESOURCE_DENIAL_SUFFIX
+    principal: str, action: str, resource_text: str = PHRASE_FOR_HIDDEN_RESOURCE
 ) -> ServiceError:
     """Return the error for a missing key of another account, which looks like a denial by a key policy."""
     return ServiceError(

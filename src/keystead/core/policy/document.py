@@ -13,14 +13,14 @@ from typing import Final
 
 import msgspec
 
-from keystead.core.policy.budget import Budget
+from keystead.core.policy.budget import PolicyEvaluationBudget
 from keystead.core.policy.conditions import Condition, parse_conditions
 from keystead.core.policy.malformed import (
     JsonNumberText,
     JsonObjectWithDuplicateKey,
     build_invalid_value_error,
     build_malformed_policy_error,
-    name_statement_in_errors,
+    prefix_errors_with_statement_number,
     quote_value,
 )
 from keystead.core.policy.operators import compile_resource_pattern
@@ -105,7 +105,9 @@ class PolicyDocument(msgspec.Struct, frozen=True, gc=False):
         return self.version != POLICY_VERSIONS[0]
 
 
-def parse_policy(text: str | bytes, kind: PolicyKind = PolicyKind.KEY, budget: Budget | None = None) -> PolicyDocument:
+def parse_policy(
+    text: str | bytes, kind: PolicyKind = PolicyKind.KEY, budget: PolicyEvaluationBudget | None = None
+) -> PolicyDocument:
     """Parse a policy. The cost of compiling it (``core.policy.compiled``) is charged to ``budget`` here too.
 
     Raises:
@@ -116,7 +118,7 @@ def parse_policy(text: str | bytes, kind: PolicyKind = PolicyKind.KEY, budget: B
     checked_text = _check_size_and_characters(text)
     # An upper bound: a string has two quotes, and other values in a list have a comma each.
     values = max(checked_text.count('"'), 2 * checked_text.count(","))
-    (budget or Budget()).spend(
+    (budget or PolicyEvaluationBudget()).spend(
         _PARSE_STEPS_PER_ITEM * (values + sum(map(checked_text.count, _WILDCARD_AND_VARIABLE_CHARACTERS)))
     )
     document = _require_known_elements(_decode_json(checked_text), _DOCUMENT_ELEMENTS, "The policy")
@@ -130,7 +132,7 @@ def parse_policy(text: str | bytes, kind: PolicyKind = PolicyKind.KEY, budget: B
     variables = version != POLICY_VERSIONS[0]
     parsed = []
     for number, statement in enumerate(statements, 1):
-        with name_statement_in_errors(number, statement.get("Sid") if isinstance(statement, dict) else None):
+        with prefix_errors_with_statement_number(number, statement.get("Sid") if isinstance(statement, dict) else None):
             parsed.append(_parse_statement(statement, kind, variables))
     return PolicyDocument(kind, tuple(parsed), _get_optional_string(document, "Id"), str(version))
 
@@ -141,7 +143,7 @@ def check_statements(statements: Iterable[Statement], check: Callable[[Statement
     If ``check`` raises MalformedPolicyDocumentException, the statement's number and Sid are added to the message.
     """
     for number, statement in enumerate(statements, 1):
-        with name_statement_in_errors(number, statement.sid):
+        with prefix_errors_with_statement_number(number, statement.sid):
             check(statement)
 
 

@@ -17,7 +17,7 @@ For a request that is not on a key, the allow comes from identity policies alone
 from typing import Final, TypeAlias
 
 from keystead.core.policy import decision
-from keystead.core.policy.budget import Budget
+from keystead.core.policy.budget import PolicyEvaluationBudget
 from keystead.core.policy.compiled import CompiledPolicy, StatementSet, allows_action_by_exact_name
 from keystead.core.policy.document import PolicyKind
 from keystead.core.policy.grants import Grant, get_grant_operation, match_grantee, permits_operation
@@ -27,7 +27,7 @@ from keystead.core.policy.request import EvaluationRequest
 AttachedPolicies: TypeAlias = tuple[CompiledPolicy, ...]
 """The policies attached to the caller and its account, in any order: every kind except key policies."""
 
-IDENTITY_ONLY_ACTIONS: Final = frozenset(
+ACTIONS_EXEMPT_FROM_KEY_POLICIES: Final = frozenset(
     f"kms:{name}"
     for name in (
         "CreateKey",
@@ -61,7 +61,7 @@ def evaluate(
     key_policy: CompiledPolicy | None,
     identity: AttachedPolicies,
     grants: tuple[Grant, ...] = (),
-    budget: Budget | None = None,
+    budget: PolicyEvaluationBudget | None = None,
 ) -> decision.PolicyDecision:
     """Evaluate a request against the key policy, the caller's policies and the grants, and return the decision.
 
@@ -71,10 +71,10 @@ def evaluate(
     Raises:
         ServiceError: LimitExceededException or ThrottlingException if the evaluation exceeds the budget.
     """
-    budget = budget or Budget()
-    if request.action in IDENTITY_ONLY_ACTIONS:
+    budget = budget or PolicyEvaluationBudget()
+    if request.action in ACTIONS_EXEMPT_FROM_KEY_POLICIES:
         key_policy = None
-    key_statements = None if key_policy is None else key_policy.select(request.action, budget)
+    key_statements = None if key_policy is None else key_policy.get_statements_for_action(request.action, budget)
     denied = None if key_statements is None else key_statements.denies.match(request, budget, _ACCOUNT)[1]
     denied = denied or _find_explicit_deny(request, identity, budget)
     if denied is not None:
@@ -92,7 +92,7 @@ def evaluate(
 
 
 def evaluate_grant_retirement(
-    request: EvaluationRequest, caller_match: PrincipalMatch, identity: AttachedPolicies, budget: Budget
+    request: EvaluationRequest, caller_match: PrincipalMatch, identity: AttachedPolicies, budget: PolicyEvaluationBudget
 ) -> decision.PolicyDecision:
     """Decide whether the caller may retire a grant, given how the grant names the caller.
 
@@ -109,7 +109,10 @@ def evaluate_grant_retirement(
 
 
 def evaluate_bucket_request(
-    request: EvaluationRequest, bucket_policy: CompiledPolicy | None, identity: AttachedPolicies, budget: Budget
+    request: EvaluationRequest,
+    bucket_policy: CompiledPolicy | None,
+    identity: AttachedPolicies,
+    budget: PolicyEvaluationBudget,
 ) -> decision.PolicyDecision:
     """Evaluate a request to the storage service, and return the decision.
 
@@ -119,7 +122,7 @@ def evaluate_bucket_request(
     is_owners_root = not request.principal.direct and request.principal.account == request.resource_account
     if is_owners_root and request.action in _BUCKET_POLICY_ACTIONS:
         bucket_policy = None  # as in Amazon S3: a policy that locks everybody out can still be replaced
-    selected = None if bucket_policy is None else bucket_policy.select(request.action, budget)
+    selected = None if bucket_policy is None else bucket_policy.get_statements_for_action(request.action, budget)
     denied = None if selected is None else selected.denies.match(request, budget, _ACCOUNT)[1]
     denied = denied or _find_explicit_deny(request, identity, budget)
     if denied is not None:
@@ -148,7 +151,9 @@ def _is_key_arn(resource: str) -> bool:
     return kind == "key" and not name.endswith("*")  # a wildcard for a key that does not exist yet
 
 
-def _is_explicitly_allowed_by_scp(request: EvaluationRequest, identity: AttachedPolicies, budget: Budget) -> bool:
+def _is_explicitly_allowed_by_scp(
+    request: EvaluationRequest, identity: AttachedPolicies, budget: PolicyEvaluationBudget
+) -> bool:
     """Whether a service control policy allows the action by its exact name.
 
     Wildcards do not count, because nearly every service control policy starts by allowing ``*``.
@@ -162,10 +167,10 @@ def _is_explicitly_allowed_by_scp(request: EvaluationRequest, identity: Attached
 
 
 def _find_explicit_deny(
-    request: EvaluationRequest, identity: AttachedPolicies, budget: Budget
+    request: EvaluationRequest, identity: AttachedPolicies, budget: PolicyEvaluationBudget
 ) -> decision.MatchedStatement | None:
     for policy in identity:
-        _, denied = policy.select(request.action, budget).denies.match(request, budget, _ACCOUNT)
+        _, denied = policy.get_statements_for_action(request.action, budget).denies.match(request, budget, _ACCOUNT)
         if denied is not None:
             return denied
     return None
@@ -176,7 +181,7 @@ def _evaluate_key_access(
     allows: StatementSet,
     identity: AttachedPolicies,
     grants: tuple[Grant, ...],
-    budget: Budget,
+    budget: PolicyEvaluationBudget,
 ) -> decision.PolicyDecision:
     caller_match: PrincipalMatch
     reason: decision.DecisionReason | None
@@ -196,12 +201,12 @@ def _evaluate_key_access(
         (reason,),
         budget,
     )
-    if isinstance(result, decision.ImplicitDeny) and _is_storage_key_use(request):
+    if isinstance(result, decision.ImplicitDeny) and _is_service_using_default_s3_key(request):
         return _apply_limiting_policies(_ALWAYS_ENFORCED_POLICY_KINDS, request, identity, (reason,), budget)
     return result
 
 
-def _is_storage_key_use(request: EvaluationRequest) -> bool:
+def _is_service_using_default_s3_key(request: EvaluationRequest) -> bool:
     """Whether the storage service is making this request for the caller, with the account's default S3 key.
 
     The storage service does so only after the caller's policies have allowed the S3 request itself. On AWS, too, a
@@ -232,7 +237,10 @@ def _find_best_grant(
 
 
 def _evaluate_identity_policies(
-    request: EvaluationRequest, identity: AttachedPolicies, reasons: tuple[decision.DecisionReason, ...], budget: Budget
+    request: EvaluationRequest,
+    identity: AttachedPolicies,
+    reasons: tuple[decision.DecisionReason, ...],
+    budget: PolicyEvaluationBudget,
 ) -> decision.PolicyDecision:
     identity_reason = (
         _find_allowing_statement(request, identity, _IDENTITY_POLICY_KIND, budget)
@@ -247,11 +255,11 @@ def _evaluate_identity_policies(
 
 
 def _find_allowing_statement(
-    request: EvaluationRequest, identity: AttachedPolicies, kind: PolicyKind, budget: Budget
+    request: EvaluationRequest, identity: AttachedPolicies, kind: PolicyKind, budget: PolicyEvaluationBudget
 ) -> decision.MatchedStatement | None:
     for policy in identity:
         if policy.kind is kind:
-            _, reason = policy.select(request.action, budget).allows.match(request, budget, _ACCOUNT)
+            _, reason = policy.get_statements_for_action(request.action, budget).allows.match(request, budget, _ACCOUNT)
             if reason is not None:
                 return reason
     return None
@@ -262,7 +270,7 @@ def _apply_limiting_policies(
     request: EvaluationRequest,
     identity: AttachedPolicies,
     reasons: tuple[decision.DecisionReason, ...],
-    budget: Budget,
+    budget: PolicyEvaluationBudget,
 ) -> decision.PolicyDecision:
     """Deny the request if a service control policy, permissions boundary or session policy does not allow it.
 

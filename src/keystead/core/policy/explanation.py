@@ -7,11 +7,11 @@ import json
 from collections.abc import Iterator
 from typing import Final
 
-from keystead.core.policy.budget import Budget
+from keystead.core.policy.budget import PolicyEvaluationBudget
 from keystead.core.policy.compiled import CompiledPolicy, CompiledStatement, covers_action
 from keystead.core.policy.decision import DESCRIBE_DOMAIN_ACTION, Allow, PolicyDecision, format_denial_reason
 from keystead.core.policy.document import Effect
-from keystead.core.policy.evaluation import IDENTITY_ONLY_ACTIONS, AttachedPolicies, evaluate
+from keystead.core.policy.evaluation import ACTIONS_EXEMPT_FROM_KEY_POLICIES, AttachedPolicies, evaluate
 from keystead.core.policy.grants import Grant, get_grant_operation, match_grantee, permits_operation
 from keystead.core.policy.principals import PrincipalMatch
 from keystead.core.policy.request import EvaluationRequest
@@ -40,7 +40,7 @@ def explain_decision(
 def _explain_policies_and_grants(
     request: EvaluationRequest, key_policy: CompiledPolicy | None, identity: AttachedPolicies, grants: tuple[Grant, ...]
 ) -> Iterator[str]:
-    if request.action in IDENTITY_ONLY_ACTIONS:
+    if request.action in ACTIONS_EXEMPT_FROM_KEY_POLICIES:
         yield f"key policies do not apply to {request.action}"
     elif key_policy is not None:
         yield from _explain_policy(request, key_policy)
@@ -67,12 +67,12 @@ def _explain_statement(request: EvaluationRequest, statement: CompiledStatement)
     caller_match = statement.match_principal(request.principal)
     if not caller_match:
         return "does not match: it does not name the caller"
-    if not covers_action(statement.source, request.action, Budget()):
+    if not covers_action(statement.source, request.action, PolicyEvaluationBudget()):
         return "does not match: it is not about the action"
-    if not statement.covers_resource(request, Budget()):
+    if not statement.covers_resource(request, PolicyEvaluationBudget()):
         return "does not match: it is not about the resource"
     for condition, holds in zip(statement.source.conditions, statement.conditions, strict=True):
-        if not holds(request.context, Budget()):
+        if not holds(request.context, PolicyEvaluationBudget()):
             return f"does not match: the condition {json.dumps(str(condition))} does not hold"
     if statement.source.effect is Effect.DENY:
         return "matches and denies"

@@ -2,7 +2,7 @@
 
 from typing import Final
 
-from keystead.core.policy.budget import Budget
+from keystead.core.policy.budget import PolicyEvaluationBudget
 from keystead.core.policy.compiled import CompiledPolicy
 from keystead.core.policy.decision import Allow
 from keystead.core.policy.evaluation import AttachedPolicies, evaluate
@@ -15,7 +15,10 @@ DEFAULT_POLICY_NAME: Final = "default"
 
 
 def check_policy_lockout(
-    request: EvaluationRequest, new_policy: CompiledPolicy, identity: AttachedPolicies, budget: Budget | None = None
+    request: EvaluationRequest,
+    new_policy: CompiledPolicy,
+    identity: AttachedPolicies,
+    budget: PolicyEvaluationBudget | None = None,
 ) -> None:
     """Raise an error unless the new key policy lets the caller change the policy again.
 

@@ -54,7 +54,7 @@ def quote_value(value: object) -> str:
 
 
 @contextmanager
-def name_statement_in_errors(number: int, sid: object) -> Iterator[None]:
+def prefix_errors_with_statement_number(number: int, sid: object) -> Iterator[None]:
     """Prefix each MalformedPolicyDocumentException with the statement's number, counted from 1, and its Sid."""
     try:
         yield

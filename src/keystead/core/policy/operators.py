@@ -10,7 +10,7 @@ from typing import Any, Final, TypeAlias, TypeVar
 
 import msgspec
 
-from keystead.core.policy.budget import Budget
+from keystead.core.policy.budget import PolicyEvaluationBudget
 from keystead.core.policy.condition_keys import ConditionValues, fold_case
 from keystead.core.policy.literals import (
     IpRange,
@@ -34,18 +34,18 @@ from keystead.core.policy.variables import (
 )
 
 T = TypeVar("T")
-ValueTest: TypeAlias = Callable[[str, ConditionValues, Budget], bool]
+ValueTest: TypeAlias = Callable[[str, ConditionValues, PolicyEvaluationBudget], bool]
 """Returns whether a request's value matches one of the policy's values, and charges the work to the budget."""
 ComparisonCompiler: TypeAlias = Callable[[Sequence[Template]], ValueTest]
 """Compiles a policy's values to a test. Raises MalformedPolicyDocumentException for a value of the wrong type."""
 
-_SUBSTITUTION_COST_STEPS: Final = 8
+_CPU_COST_OF_EXPANDING_VARIABLES: Final = 8
 """Base cost of substituting policy variables in a string."""
-_CHARACTERS_PER_BUDGET_STEP: Final = 64
+_CHARACTERS_PER_UNIT_OF_CPU_COST: Final = 64
 """Comparing this many characters of a substituted string costs one step of the evaluation budget."""
-_VALUE_PARSING_COST_STEPS: Final = 16
+_CPU_COST_OF_PARSING_VALUE: Final = 16
 """Cost of parsing a number, date or IP address in a request."""
-_PATTERN_COMPILATION_COST_STEPS: Final = 32
+_CPU_COST_OF_COMPILING_PATTERN: Final = 32
 """Cost of compiling a pattern, charged once and again for each part. Each character costs one more step."""
 
 
@@ -60,12 +60,14 @@ class ConditionOperator(msgspec.Struct, frozen=True, gc=False):
     """Whether its values may contain policy variables."""
 
 
-def _expand_variables_to_string(value: Template, context: ConditionValues, budget: Budget) -> str | None:
+def _expand_variables_to_string(
+    value: Template, context: ConditionValues, budget: PolicyEvaluationBudget
+) -> str | None:
     parts = substitute_variables(value, context)
     if parts is None:
         return None
     text = "".join(part for part in parts if isinstance(part, str))
-    budget.spend(_SUBSTITUTION_COST_STEPS + 2 * len(parts) + len(text) // _CHARACTERS_PER_BUDGET_STEP)
+    budget.spend(_CPU_COST_OF_EXPANDING_VARIABLES + 2 * len(parts) + len(text) // _CHARACTERS_PER_UNIT_OF_CPU_COST)
     return text
 
 
@@ -77,7 +79,7 @@ def _build_equality_comparison(normalize: Callable[[str], str]) -> ComparisonCom
         if not varying:
             return lambda value, _context, _budget: normalize(value) in fixed
 
-        def test(value: str, context: ConditionValues, budget: Budget) -> bool:
+        def test(value: str, context: ConditionValues, budget: PolicyEvaluationBudget) -> bool:
             requested = normalize(value)
             if requested in fixed:
                 return True
@@ -104,12 +106,12 @@ def _compile_pattern_test(value: Template) -> ValueTest:
         match = compile_matcher(parts)
         return lambda text, _, budget: match(text, budget)
 
-    def test(text: str, context: ConditionValues, budget: Budget) -> bool:
+    def test(text: str, context: ConditionValues, budget: PolicyEvaluationBudget) -> bool:
         parts = substitute_variables(value, context)
         if parts is None:
             return False
         budget.spend(
-            _PATTERN_COMPILATION_COST_STEPS * (1 + len(parts))
+            _CPU_COST_OF_COMPILING_PATTERN * (1 + len(parts))
             + sum(len(part) for part in parts if isinstance(part, str))
         )
         return compile_matcher(parts)(text, budget)
@@ -128,7 +130,7 @@ def _compile_arn_test(value: Template) -> ValueTest:
         return lambda text, _context, _budget: split_arn(text) is not None
     tests = [_compile_pattern_test(part) for part in _split_arn_template(value)]
 
-    def test(text: str, context: ConditionValues, budget: Budget) -> bool:
+    def test(text: str, context: ConditionValues, budget: PolicyEvaluationBudget) -> bool:
         parts = split_arn(text)
         return parts is not None and all(test(part, context, budget) for test, part in zip(tests, parts, strict=True))
 
@@ -164,8 +166,8 @@ def _build_typed_comparison(
     def comparison(values: Sequence[Template]) -> ValueTest:
         policy_values = _parse_values(values, parse, expected)
 
-        def test(value: str, _context: ConditionValues, budget: Budget) -> bool:
-            budget.spend(_VALUE_PARSING_COST_STEPS + len(policy_values))
+        def test(value: str, _context: ConditionValues, budget: PolicyEvaluationBudget) -> bool:
+            budget.spend(_CPU_COST_OF_PARSING_VALUE + len(policy_values))
             requested = parse(value)
             return requested is not None and any(compare(requested, other) for other in policy_values)
 
@@ -177,7 +179,7 @@ def _build_typed_comparison(
 def _compile_boolean_test(values: Sequence[Template]) -> ValueTest:
     _parse_values([value for value in values if has_no_variables(value)], parse_boolean, "true or false")
 
-    def test(value: str, context: ConditionValues, budget: Budget) -> bool:
+    def test(value: str, context: ConditionValues, budget: PolicyEvaluationBudget) -> bool:
         requested = parse_boolean(value)
         found = (_expand_variables_to_string(template, context, budget) for template in values)
         return requested is not None and any(text is not None and parse_boolean(text) is requested for text in found)
@@ -188,8 +190,8 @@ def _compile_boolean_test(values: Sequence[Template]) -> ValueTest:
 def _compile_ip_address_test(values: Sequence[Template]) -> ValueTest:
     networks: list[IpRange] = _parse_values(values, parse_ip_range, "an IP address or CIDR range")
 
-    def test(value: str, _context: ConditionValues, budget: Budget) -> bool:
-        budget.spend(_VALUE_PARSING_COST_STEPS + len(networks))
+    def test(value: str, _context: ConditionValues, budget: PolicyEvaluationBudget) -> bool:
+        budget.spend(_CPU_COST_OF_PARSING_VALUE + len(networks))
         requested = parse_ip_address(value)
         return requested is not None and any(network.contains_address(requested) for network in networks)
 
@@ -251,7 +253,7 @@ def compile_comparison(name: str, values: Sequence[str], *, variables: bool) -> 
     return operator.comparison(templates)
 
 
-def match_any_resource(_resource: str, _context: ConditionValues, _budget: Budget) -> bool:
+def match_any_resource(_resource: str, _context: ConditionValues, _budget: PolicyEvaluationBudget) -> bool:
     """Match every resource."""
     return True
 

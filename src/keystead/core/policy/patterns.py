@@ -9,12 +9,12 @@ from collections.abc import Callable, Iterator, Sequence
 from enum import Enum
 from typing import Final, TypeAlias
 
-from keystead.core.policy.budget import Budget
+from keystead.core.policy.budget import PolicyEvaluationBudget
 
-Matcher: TypeAlias = Callable[[str, Budget], bool]
-_CHARACTERS_PER_BUDGET_STEP: Final = 64
+Matcher: TypeAlias = Callable[[str, PolicyEvaluationBudget], bool]
+_CHARACTERS_PER_UNIT_OF_CPU_COST: Final = 64
 """Scanning this many characters in a plain substring search costs one step of the evaluation budget."""
-_BITS_PER_BUDGET_STEP: Final = 1024
+_BITMASK_BITS_PER_UNIT_OF_CPU_COST: Final = 1024
 """Integer arithmetic on this many bits costs one step of the evaluation budget."""
 
 
@@ -30,7 +30,7 @@ PatternPart: TypeAlias = str | Wildcard
 _WILDCARDS: Final = {wild.value: wild for wild in Wildcard}
 
 
-def match_anything(_text: str, _budget: Budget) -> bool:
+def match_anything(_text: str, _budget: PolicyEvaluationBudget) -> bool:
     """Match every string."""
     return True
 
@@ -62,9 +62,9 @@ def compile_matcher(parts: Sequence[PatternPart]) -> Matcher:
     if not (middle or first.size or last.size):
         return match_anything
     min_length = sum(piece.size for piece in pieces)
-    prefix_and_suffix_steps = first.steps + last.steps
+    prefix_and_suffix_steps = first.comparison_cost + last.comparison_cost
 
-    def match(text: str, budget: Budget) -> bool:
+    def match(text: str, budget: PolicyEvaluationBudget) -> bool:
         end = len(text) - last.size
         if len(text) < min_length:
             budget.spend(2)
@@ -113,26 +113,26 @@ class _PatternPiece:
         self._literal = "".join(run for _, run in self._runs) if not self._wildcard_mask else None
 
     @property
-    def steps(self) -> int:
+    def comparison_cost(self) -> int:
         """The CPU cost, in evaluation steps, of comparing this piece of the pattern with a string at one offset."""
         return 4 + len(self._runs)
 
-    def matches_whole(self, text: str, budget: Budget) -> bool:
-        budget.spend(self.steps)
+    def matches_whole(self, text: str, budget: PolicyEvaluationBudget) -> bool:
+        budget.spend(self.comparison_cost)
         return len(text) == self.size and self.matches_at(text, 0)
 
     def matches_at(self, text: str, position: int) -> bool:
         return all(text.startswith(run, position + offset) for offset, run in self._runs)
 
-    def find(self, text: str, start: int, end: int, budget: Budget) -> int:
+    def find(self, text: str, start: int, end: int, budget: PolicyEvaluationBudget) -> int:
         """Return the leftmost position of this piece within ``text[start:end]``, or -1."""
         if self._literal is not None:
-            budget.spend(1 + (end - start) // _CHARACTERS_PER_BUDGET_STEP)
+            budget.spend(1 + (end - start) // _CHARACTERS_PER_UNIT_OF_CPU_COST)
             return text.find(self._literal, start, end)
         if self._character_masks is None:
-            budget.spend(self.size * (1 + self.size // _BITS_PER_BUDGET_STEP))
+            budget.spend(self.size * (1 + self.size // _BITMASK_BITS_PER_UNIT_OF_CPU_COST))
             self._character_masks = self._build_character_masks()
-        budget.spend((end - start) * (1 + self.size // _BITS_PER_BUDGET_STEP))
+        budget.spend((end - start) * (1 + self.size // _BITMASK_BITS_PER_UNIT_OF_CPU_COST))
         seen, found = 0, 1 << (self.size - 1)
         for position in range(start, end):
             seen = (seen << 1 | 1) & (self._character_masks.get(text[position], 0) | self._wildcard_mask)

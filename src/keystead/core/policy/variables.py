@@ -11,12 +11,12 @@ from typing import Final, TypeAlias
 
 import msgspec
 
-from keystead.core.policy.budget import Budget
+from keystead.core.policy.budget import PolicyEvaluationBudget
 from keystead.core.policy.condition_keys import ConditionValues, fold_case
 from keystead.core.policy.malformed import build_invalid_value_error
 from keystead.core.policy.patterns import PatternPart, Wildcard
 
-ConditionTest: TypeAlias = Callable[[ConditionValues, Budget], bool]
+ConditionTest: TypeAlias = Callable[[ConditionValues, PolicyEvaluationBudget], bool]
 """Whether a condition or resource element matches the request."""
 _VARIABLE_TOKENIZER_PATTERN: Final = re.compile(
     r"\$\{(?P<itself>[*?$])\}"
@@ -31,7 +31,7 @@ _TAG_AND_CONTEXT_KEY_PREFIXES: Final = (
     "aws:principaltag/",
 )
 """Prefixes of condition keys that end in a case-sensitive name, such as a tag key."""
-_VALUE_COMBINATION_COST_STEPS: Final = 8
+_CPU_COST_PER_COMBINATION_OF_VALUES: Final = 8
 """Cost of evaluating one combination of values, charged once and again for each condition key."""
 _WILDCARD_TOKENIZER_PATTERN: Final = re.compile(r"(?P<wild>[*?])|(?P<literal>[^*?]+)")
 
@@ -125,7 +125,7 @@ def find_variables(texts: Iterable[str], *, variables: bool) -> tuple[Variable, 
     return tuple(part for part in parts if isinstance(part, Variable))
 
 
-def build_variable_guard(
+def handle_missing_or_multiple_values(
     used_variables: tuple[Variable, ...], key: str | None = None, *, negated: bool, allow: bool
 ) -> Callable[[ConditionTest], ConditionTest]:
     """Return a decorator that makes a condition or resource test safe when an input does not have exactly one value.
@@ -165,18 +165,18 @@ def _test_each_value(
     """Wrap a condition test to try every combination of values when a normally single-valued key has several."""
     combine = all if allow else any
 
-    def test(context: ConditionValues, budget: Budget) -> bool:
+    def test(context: ConditionValues, budget: PolicyEvaluationBudget) -> bool:
         for key in single_valued_keys:
             if _has_multiple_values(context, key):
                 return test_each(context, budget)
         return holds(context, budget)
 
-    def test_each(context: ConditionValues, budget: Budget) -> bool:
+    def test_each(context: ConditionValues, budget: PolicyEvaluationBudget) -> bool:
         several = {key: context.get(key, ()) for key in single_valued_keys if _has_multiple_values(context, key)}
         known = {key: context.get(key, ()) for key in keys}
 
         def holds_for(combination: tuple[str, ...]) -> bool:
-            budget.spend(_VALUE_COMBINATION_COST_STEPS * (1 + len(known)))
+            budget.spend(_CPU_COST_PER_COMBINATION_OF_VALUES * (1 + len(known)))
             return holds(known | dict(zip(several, combination, strict=True)), budget)
 
         return combine(holds_for(combination) for combination in product(*several.values()))

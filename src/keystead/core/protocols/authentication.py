@@ -16,7 +16,7 @@ from keystead.core.encoding import Bytes32, Bytes64, OperatorIdField, StrictCode
 from keystead.core.objects.data_keys import StoredDataKey
 from keystead.core.ports import Buffer
 from keystead.core.protocols.aws_query.decoding import MAX_BODY_BYTES
-from keystead.core.protocols.proof import MAX_PRINCIPALS_PER_POLICY, PrincipalName, get_proof_id
+from keystead.core.protocols.proof import MAX_PRINCIPALS_NAMED_IN_REQUEST, PrincipalName, get_proof_id
 from keystead.core.protocols.sigv4.canonical import SignedRequest
 from keystead.core.protocols.sigv4.s3 import SignedChunks
 from keystead.identifiers import AccountId, Region
@@ -25,7 +25,7 @@ from keystead.primitives.digest import sha256
 CHALLENGE_BYTES: Final = 32
 MAX_OBJECTS_PER_DELETE_REQUEST: Final = 1_000
 """Limit for one DeleteObjects request, as in Amazon S3."""
-MAX_BUCKET_RECORDS_PER_RESEAL_REQUEST: Final = 64
+MAX_BUCKETS_PER_REENCRYPTION: Final = 64
 """Limit for the bucket records in one ``ResealBucketRecordsRequest``."""
 _encoder: Final = msgspec.msgpack.Encoder()
 
@@ -54,7 +54,9 @@ class AuthenticationRequest(SignedRequest, frozen=True, array_like=True, gc=Fals
     """Set if this request is to be authenticated for the modules of the other region in a multi-Region operation;
     otherwise empty.
     """
-    named_principals: Annotated[tuple[PrincipalName, ...], msgspec.Meta(max_length=MAX_PRINCIPALS_PER_POLICY)] = ()
+    named_principals: Annotated[
+        tuple[PrincipalName, ...], msgspec.Meta(max_length=MAX_PRINCIPALS_NAMED_IN_REQUEST)
+    ] = ()
     """The principals in the request's policy or grant, or in its response. The authentication service reports which of
     them exist.
     """
@@ -119,7 +121,7 @@ class StorageRequest(msgspec.Struct, frozen=True, array_like=True, gc=False, kw_
     """Whether the source object of a copy has tags that the new object receives."""
 
 
-class StorageBatch(msgspec.Struct, frozen=True, array_like=True, tag=7):
+class S3RequestBatch(msgspec.Struct, frozen=True, array_like=True, tag=7):
     """S3 requests to authorize. The response is an ``AuthenticationResultBatch`` with the same number."""
 
     number: int
@@ -139,14 +141,14 @@ class KmipRequest(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """Client address; empty if unknown."""
 
 
-class KmipBatch(msgspec.Struct, frozen=True, array_like=True, tag=17):
+class KmipRequestBatch(msgspec.Struct, frozen=True, array_like=True, tag=17):
     """Requests from the KMIP service. The response is an ``AuthenticationResultBatch`` with the same number."""
 
     number: int
     requests: tuple[KmipRequest, ...]
 
 
-RequestBatch = AuthenticationBatch | StorageBatch | KmipBatch
+RequestBatch = AuthenticationBatch | S3RequestBatch | KmipRequestBatch
 
 
 class KmsRequestWithProof(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -159,7 +161,7 @@ class KmsRequestWithProof(msgspec.Struct, frozen=True, array_like=True, gc=False
     """The account on whose behalf the request is made."""
 
 
-class AllowVerdict(msgspec.Struct, frozen=True, array_like=True, tag="p", gc=False):
+class S3AuthorizationSuccess(msgspec.Struct, frozen=True, array_like=True, tag="p", gc=False):
     """The verdict for a storage request that is authentic and authorized."""
 
     voucher: Annotated[int, msgspec.Meta(ge=0)]
@@ -174,7 +176,7 @@ class AllowVerdict(msgspec.Struct, frozen=True, array_like=True, tag="p", gc=Fal
     """The part of the bucket record that the client requested."""
 
 
-class AuthenticatedVerdict(msgspec.Struct, frozen=True, array_like=True, tag="y"):
+class AuthenticationSuccess(msgspec.Struct, frozen=True, array_like=True, tag="y"):
     """The verdict for an authentic request."""
 
     proof: bytes
@@ -185,14 +187,14 @@ class AuthenticatedVerdict(msgspec.Struct, frozen=True, array_like=True, tag="y"
     """The region whose modules can verify the proof."""
 
 
-class DenialVerdict(msgspec.Struct, frozen=True, array_like=True, tag="n"):
+class RequestDenial(msgspec.Struct, frozen=True, array_like=True, tag="n"):
     """The verdict for a request that is rejected or cannot be authenticated now, with the error for the client."""
 
     code: str
     message: str | None
 
 
-class VerdictBatch(msgspec.Struct, frozen=True, array_like=True, tag=4):
+class AuthenticationResultBatch(msgspec.Struct, frozen=True, array_like=True, tag=4):
     """One verdict for each request of a batch, in order."""
 
     number: int
@@ -200,7 +202,7 @@ class VerdictBatch(msgspec.Struct, frozen=True, array_like=True, tag=4):
     """For each region, the key of the authentication service's session with that region's modules, encrypted so that
     only they can read it. They need it to verify the proofs. Empty if there is no session.
     """
-    verdicts: tuple[AuthenticatedVerdict | AllowVerdict | DenialVerdict, ...]
+    verdicts: tuple[AuthenticationSuccess | S3AuthorizationSuccess | RequestDenial, ...]
 
 
 class IdentityStoreKeyRequest(msgspec.Struct, frozen=True, array_like=True, tag=5):
@@ -240,7 +242,7 @@ class IdentityStoreUpdateRequest(msgspec.Struct, frozen=True, array_like=True, t
         return b"".join((challenge, self.nonce, self.recipient, self.generation.to_bytes(8, "big"), self.key_id))
 
 
-class DivergedIdentityStoreRequest(IdentityStoreUpdateRequest, frozen=True, array_like=True, tag=16, kw_only=True):
+class IdentityStoreSyncRequest(IdentityStoreUpdateRequest, frozen=True, array_like=True, tag=16, kw_only=True):
     """A request for the other service's identity store if it differs in any way, not only if it is newer.
 
     Used from format level 4 on. A copy that has diverged can have the same or a lower generation.
@@ -274,7 +276,7 @@ class ResealBucketRecordsRequest(msgspec.Struct, frozen=True, array_like=True, t
 
     generation: Annotated[int, msgspec.Meta(ge=0, lt=2**32)]
     """As far as the storage service knows, all of its records are sealed under this key generation or a later one."""
-    records: Annotated[tuple[tuple[str, bytes], ...], msgspec.Meta(max_length=MAX_BUCKET_RECORDS_PER_RESEAL_REQUEST)]
+    records: Annotated[tuple[tuple[str, bytes], ...], msgspec.Meta(max_length=MAX_BUCKETS_PER_REENCRYPTION)]
     """The name of each bucket, and its sealed record."""
 
 
@@ -349,16 +351,16 @@ ToService = (
     ChallengeResponse
     | AuthenticationBatch
     | IdentityStoreKeyRequest
-    | StorageBatch
-    | KmipBatch
+    | S3RequestBatch
+    | KmipRequestBatch
     | IdentityStoreUpdateRequest
-    | DivergedIdentityStoreRequest
+    | IdentityStoreSyncRequest
     | ResealBucketRecordsRequest
     | KeyStoreRegistryKeysRequest
     | IdentityRequest
     | ClientCertificatesRequest
 )
-ToFrontEnd = Challenge | VerdictBatch
+ToFrontEnd = Challenge | AuthenticationResultBatch
 ToOtherService = Challenge | IdentityStoreKeyResponse | IdentityStoreResponse
 ToStorageService = Challenge | ResealBucketRecordsResponse
 ToKeyStoreService = Challenge | KeyStoreRegistryKeysResponse

@@ -136,7 +136,7 @@ def verify_rotation_command(request: RotationCommandRequest, public: OperatorPub
     return ROTATION_COMMAND_CODEC.decode(request.order)
 
 
-class InstallTokenRequest(msgspec.Struct, frozen=True, array_like=True, tag=1):
+class InstallDomainTokenRequest(msgspec.Struct, frozen=True, array_like=True, tag=1):
     """Request to install a domain token. The response is AcceptedResponse."""
 
     token: bytes
@@ -145,7 +145,7 @@ class InstallTokenRequest(msgspec.Struct, frozen=True, array_like=True, tag=1):
     """The submitter's SSHSIG over the token."""
 
 
-class AwaitInstallationRequest(msgspec.Struct, frozen=True, array_like=True, tag=2):
+class WaitForDomainVersionRequest(msgspec.Struct, frozen=True, array_like=True, tag=2):
     """Request to wait until every member has this version or a later one. The response is InstalledVersion."""
 
     version: Version
@@ -155,7 +155,7 @@ class DomainStatusRequest(msgspec.Struct, frozen=True, array_like=True, tag=3):
     """Request for the status of the domain. The response is DomainStatus."""
 
 
-class AbandonInstallationRequest(msgspec.Struct, frozen=True, array_like=True, tag=6):
+class AbandonDomainTokenRequest(msgspec.Struct, frozen=True, array_like=True, tag=6):
     """Request to abandon the current installation. The response is AcceptedResponse with its version."""
 
     approved: bytes
@@ -169,7 +169,7 @@ class DiscardDamagedKeysRequest(msgspec.Struct, frozen=True, array_like=True, ta
     """The approved change request that names the keys."""
 
 
-class FormatLevelStatusRequest(msgspec.Struct, frozen=True, array_like=True, tag=8):
+class GetFormatLevelRequest(msgspec.Struct, frozen=True, array_like=True, tag=8):
     """Request for the current format level and the levels that modules can read. The response is FormatLevelStatus."""
 
 
@@ -248,7 +248,7 @@ class DomainStatus(msgspec.Struct, frozen=True, array_like=True, tag=4):
     """Hash of the token that is being installed."""
 
 
-class ProcessFormatLevel(msgspec.Struct, frozen=True, array_like=True):
+class SupportedFormatLevel(msgspec.Struct, frozen=True, array_like=True):
     """The newest format level that a member or an operator's processes read."""
 
     name: str
@@ -262,23 +262,23 @@ class FormatLevelStatus(msgspec.Struct, frozen=True, array_like=True, tag=6):
     level: Level
     newest: Level
     """The newest level that the coordinator can read."""
-    modules: tuple[ProcessFormatLevel, ...]
+    modules: tuple[SupportedFormatLevel, ...]
     """Every active member."""
-    services: tuple[ProcessFormatLevel, ...]
+    services: tuple[SupportedFormatLevel, ...]
     """The services that are connected to a module, such as front ends, by operator name. Several processes may share
     one operator key.
     """
 
 
 Request: TypeAlias = (
-    InstallTokenRequest
-    | AwaitInstallationRequest
+    InstallDomainTokenRequest
+    | WaitForDomainVersionRequest
     | DomainStatusRequest
     | RotationCommandRequest
     | RotationStatusRequest
-    | AbandonInstallationRequest
+    | AbandonDomainTokenRequest
     | DiscardDamagedKeysRequest
-    | FormatLevelStatusRequest
+    | GetFormatLevelRequest
     | RaiseFormatLevelRequest
 )
 Response: TypeAlias = (
@@ -291,11 +291,11 @@ RESPONSE_CODEC: Final[encoding.StrictCodec[Response]] = encoding.StrictCodec(
 )
 
 
-def sign_install_token_request(token: bytes, submitter: OperatorId, key: OperatorKey) -> InstallTokenRequest:
+def sign_request_to_install_token(token: bytes, submitter: OperatorId, key: OperatorKey) -> InstallDomainTokenRequest:
     """Return an operator's signed request that the coordinator install this domain token."""
-    return InstallTokenRequest(token, submitter, key.sign(INSTALLATION_SIGNATURE_NAMESPACE, token))
+    return InstallDomainTokenRequest(token, submitter, key.sign(INSTALLATION_SIGNATURE_NAMESPACE, token))
 
 
-def verify_install_token_request(install: InstallTokenRequest, public: OperatorPublicKey) -> None:
+def verify_request_to_install_token(install: InstallDomainTokenRequest, public: OperatorPublicKey) -> None:
     """Verify the operator's signature on a request to install a domain token; raises SignatureError."""
     verify_sshsig(public, INSTALLATION_SIGNATURE_NAMESPACE, install.token, install.signature)

@@ -50,7 +50,7 @@ class ComputeMacRequest(msgspec.Struct, frozen=True, array_like=True, tag=5):
     message: Annotated[bytes, msgspec.Meta(max_length=1024)]
 
 
-class CloseKeyRequest(msgspec.Struct, frozen=True, array_like=True, tag=6):
+class ReleaseKeyHandleRequest(msgspec.Struct, frozen=True, array_like=True, tag=6):
     """Release the handle of an open key. The response is SuccessResponse."""
 
     key: KeyHandle
@@ -80,7 +80,7 @@ class WrapKeyRequest(msgspec.Struct, frozen=True, array_like=True, tag=10):
     member: Bytes16
 
 
-class PresentDomainTokenRequest(msgspec.Struct, frozen=True, array_like=True, tag=11):
+class SetDomainTokenRequest(msgspec.Struct, frozen=True, array_like=True, tag=11):
     """Send the installed domain token, with the members' signed commitments (promises) to install it.
 
     The response is SuccessResponse.
@@ -149,12 +149,12 @@ Request: TypeAlias = (
     | DestroyRootSecretRequest
     | OpenRootSecretRequest
     | ComputeMacRequest
-    | CloseKeyRequest
+    | ReleaseKeyHandleRequest
     | ReadPublicKeyRequest
     | UnwrapKeyRequest
     | GenerateKeyRequest
     | WrapKeyRequest
-    | PresentDomainTokenRequest
+    | SetDomainTokenRequest
 )
 Response: TypeAlias = (
     SuccessResponse

@@ -9,10 +9,10 @@ import msgspec
 from msgspec import Meta
 
 from keystead.core.encoding import Milliseconds, ModuleIdField, StrictCodec
-from keystead.core.protocols.signed import SignedCodec
-from keystead.primitives.labels import Label
+from keystead.core.protocols.signed import SignedMessageCodec
+from keystead.primitives.labels import DomainSeparationLabel
 
-MIN_FORMAT_LEVEL: Final = 4
+MIN_FORMAT_LEVEL_FOR_COUNTING: Final = 4
 """Event readers of earlier versions neither count events nor find the failed ones."""
 TIME_SLOT_DURATION_MS: Final = 900_000
 """Events are counted by quarter of an hour, so that a period can start at a full hour in every time zone."""
@@ -47,7 +47,7 @@ class CountQuery(msgspec.Struct, frozen=True, array_like=True, gc=False):
         return range(self.first_slot, self.first_slot + self.slots_per_period * self.periods)
 
 
-class EventCountAuthorization(msgspec.Struct, frozen=True, array_like=True, gc=False):
+class AuthorizedCountQuery(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """A module's signed statement that its bearer may get the counts of these events from an event reader."""
 
     module: ModuleIdField
@@ -71,9 +71,9 @@ class AuditTrailCounts(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """``keys`` covers only the events from this time on; 0 if it covers all periods."""
 
 
-COUNT_AUTHORIZATION_CODEC: Final[SignedCodec[EventCountAuthorization]] = SignedCodec(
-    EventCountAuthorization, Label.EVENT_COUNT_PERMIT, "a permit to count events"
+AUTHORIZED_QUERY_CODEC: Final[SignedMessageCodec[AuthorizedCountQuery]] = SignedMessageCodec(
+    AuthorizedCountQuery, DomainSeparationLabel.EVENT_COUNT_PERMIT, "a permit to count events"
 )
-COUNTS_CODEC: Final[StrictCodec[tuple[AuditTrailCounts, ...]]] = StrictCodec(
+AUDIT_EVENT_COUNTS_CODEC: Final[StrictCodec[tuple[AuditTrailCounts, ...]]] = StrictCodec(
     tuple[AuditTrailCounts, ...], "counts from an event reader"
 )

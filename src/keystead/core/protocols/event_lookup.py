@@ -12,10 +12,10 @@ import msgspec
 
 from keystead.core.audit.blocks import AccountHashChainHead
 from keystead.core.encoding import Milliseconds, ModuleIdField, StrictCodec
-from keystead.core.protocols.signed import SignedCodec
+from keystead.core.protocols.signed import SignedMessageCodec
 from keystead.errors import FormatError
 from keystead.primitives.digest import sha256
-from keystead.primitives.labels import Label
+from keystead.primitives.labels import DomainSeparationLabel
 
 MAX_EVENTS_PER_PAGE: Final = 50
 """The same limit as in CloudTrail."""
@@ -49,7 +49,7 @@ class EventPageRequest(msgspec.Struct, frozen=True, array_like=True, gc=False):
     limit: Annotated[int, msgspec.Meta(ge=1, le=MAX_EVENTS_PER_PAGE)]
 
 
-class EventLookupAuthorization(msgspec.Struct, frozen=True, array_like=True, gc=False):
+class AuthorizedLookupQuery(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """A module's signed statement that the bearer may read this page of events."""
 
     module: ModuleIdField
@@ -72,11 +72,13 @@ class SignedAuditChainHead(msgspec.Struct, frozen=True, array_like=True, gc=Fals
     """
 
 
-LOOKUP_AUTHORIZATION_CODEC: Final[SignedCodec[EventLookupAuthorization]] = SignedCodec(
-    EventLookupAuthorization, Label.EVENT_PERMIT, "a permit to read events"
+LOOKUP_AUTHORIZATION_CODEC: Final[SignedMessageCodec[AuthorizedLookupQuery]] = SignedMessageCodec(
+    AuthorizedLookupQuery, DomainSeparationLabel.EVENT_PERMIT, "a permit to read events"
 )
-SIGNED_CHAIN_HEAD_CODEC: Final[SignedCodec[SignedAuditChainHead]] = SignedCodec(
-    SignedAuditChainHead, Label.ACCOUNT_END, "a module's signed statement of an account's last audit event"
+SIGNED_CHAIN_HEAD_CODEC: Final[SignedMessageCodec[SignedAuditChainHead]] = SignedMessageCodec(
+    SignedAuditChainHead,
+    DomainSeparationLabel.ACCOUNT_END,
+    "a module's signed statement of an account's last audit event",
 )
 
 

@@ -6,14 +6,14 @@ import msgspec
 
 from keystead.core.domain.state import DomainState, Name, Permission
 from keystead.core.encoding import DomainIdField, OperatorIdField
-from keystead.core.protocols.signed import SignedCodec
+from keystead.core.protocols.signed import SignedMessageCodec
 from keystead.errors import FormatError, NotPermitted
-from keystead.primitives.labels import Label
+from keystead.primitives.labels import DomainSeparationLabel
 from keystead.primitives.pinned_certificates import require_subject
 
 SERVER_CERTIFICATE_COMMON_NAME: Final = "keystead-database"
 """Common name of the certificate of a host's etcd, Patroni and PostgreSQL."""
-DATABASE_CLIENT_USER: Final = "keystead"
+POSTGRESQL_USER_NAME: Final = "keystead"
 """Common name of the certificate of a host's services, and their database user."""
 
 Address = Annotated[str, msgspec.Meta(pattern=r"\A[0-9A-Za-z][0-9A-Za-z.-]{0,252}\Z")]
@@ -33,8 +33,8 @@ class DatabaseHostAnnouncement(msgspec.Struct, frozen=True, array_like=True):
     client_certificate: _Certificate
 
 
-HOST_ANNOUNCEMENT_CODEC: Final = SignedCodec(
-    DatabaseHostAnnouncement, Label.DATABASE_INTRODUCTION, "a database server announcement"
+HOST_ANNOUNCEMENT_CODEC: Final = SignedMessageCodec(
+    DatabaseHostAnnouncement, DomainSeparationLabel.DATABASE_INTRODUCTION, "a database server announcement"
 )
 
 
@@ -49,11 +49,11 @@ def verify_database_host_announcement(encoded: bytes, name: str, state: DomainSt
     signer = state.get_operators_with(Permission.CARRY).get(introduction.signer)
     if signer is None:
         raise NotPermitted(f"host {name} sent database settings that are not signed by a trusted coordinator")
-    HOST_ANNOUNCEMENT_CODEC.verify(signer.public.ed25519, encoded)
+    HOST_ANNOUNCEMENT_CODEC.verify(signer.public_key.ed25519, encoded)
     # Stops the replay of a genuine introduction from another host or domain.
     if (introduction.domain, introduction.name) != (state.domain, name):
         raise FormatError(f"host {name} sent database settings that belong to another host or domain")
     # Stops a host from presenting certificates that impersonate another host or database user.
     require_subject(introduction.server_certificate, introduction.signer.hex(), SERVER_CERTIFICATE_COMMON_NAME)
-    require_subject(introduction.client_certificate, introduction.signer.hex(), DATABASE_CLIENT_USER)
+    require_subject(introduction.client_certificate, introduction.signer.hex(), POSTGRESQL_USER_NAME)
     return introduction

@@ -16,10 +16,10 @@ import msgspec
 from keystead.core.encoding import Bytes16, Milliseconds, ModuleIdField, StrictCodec
 from keystead.core.keys.metadata import BackingKey
 from keystead.core.protocols.proof import PROOF_LIFETIME_MS
-from keystead.core.protocols.signed import SignedCodec, SignFunction, verify_module_message
+from keystead.core.protocols.signed import SignedMessageCodec, SignFunction, verify_module_message
 from keystead.errors import FormatError, SignatureError
 from keystead.identifiers import ModuleId
-from keystead.primitives.labels import Label
+from keystead.primitives.labels import DomainSeparationLabel
 
 KeyStoreTask: TypeAlias = Literal["manage", "place", "look", "encrypt", "decrypt", "random", "reconcile"]
 """What the key store service is asked to do. ``manage`` is an operation on key stores themselves, ``place`` creates or
@@ -75,7 +75,7 @@ class KeyStoreResponse(msgspec.Struct, frozen=True, array_like=True, kw_only=Tru
         return f"<KeyStoreResponse {self.code or 'ok'}>"
 
 
-class KeyBinding(msgspec.Struct, frozen=True, array_like=True, gc=False):
+class BackingKeyMapping(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """A KMS key, and the key in a custom key store that backs it."""
 
     resource: str
@@ -84,19 +84,25 @@ class KeyBinding(msgspec.Struct, frozen=True, array_like=True, gc=False):
     key: str
 
 
-class BindingStatus(msgspec.Struct, frozen=True, array_like=True, gc=False):
+class KmsKeyStatus(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """The state of a KMS key whose material is in a custom key store."""
 
-    binding: KeyBinding
+    binding: BackingKeyMapping
     fate: BoundKeyState
 
 
-KEY_BINDINGS_CODEC: Final = StrictCodec[tuple[KeyBinding, ...]](tuple[KeyBinding, ...], "key bindings")
+BACKING_KEY_MAPPINGS_CODEC: Final = StrictCodec[tuple[BackingKeyMapping, ...]](
+    tuple[BackingKeyMapping, ...], "key bindings"
+)
 """Content of the response to ``reconcile``: the bindings to report next."""
-BINDING_STATUSES_CODEC: Final = StrictCodec[tuple[BindingStatus, ...]](tuple[BindingStatus, ...], "binding statuses")
+KMS_KEY_STATUSES_CODEC: Final = StrictCodec[tuple[KmsKeyStatus, ...]](tuple[KmsKeyStatus, ...], "binding statuses")
 """Content of a ``reconcile`` request."""
-_request_codec: Final = SignedCodec(KeyStoreRequest, Label.KEY_STORE_REQUEST, "a key-store request")
-_response_codec: Final = SignedCodec(KeyStoreResponse, Label.KEY_STORE_RESPONSE, "a key-store response")
+_request_codec: Final = SignedMessageCodec(
+    KeyStoreRequest, DomainSeparationLabel.KEY_STORE_REQUEST, "a key-store request"
+)
+_response_codec: Final = SignedMessageCodec(
+    KeyStoreResponse, DomainSeparationLabel.KEY_STORE_RESPONSE, "a key-store response"
+)
 
 
 def sign_request(request: KeyStoreRequest, sign: SignFunction) -> bytes:
@@ -104,13 +110,13 @@ def sign_request(request: KeyStoreRequest, sign: SignFunction) -> bytes:
     return _request_codec.encode(request, sign)
 
 
-def build_reconcile_request(module: ModuleId, now: int, statuses: tuple[BindingStatus, ...]) -> KeyStoreRequest:
+def build_reconcile_request(module: ModuleId, now: int, statuses: tuple[KmsKeyStatus, ...]) -> KeyStoreRequest:
     """Return a request that tells the key store service which KMS keys in its custom key stores still exist.
 
     The request is not made on behalf of a customer, and replaying it is harmless.
     """
     no_caller = dict.fromkeys(("account", "region", "principal", "operation"), "")
-    content = BINDING_STATUSES_CODEC.encode(statuses)
+    content = KMS_KEY_STATUSES_CODEC.encode(statuses)
     return KeyStoreRequest(
         module=module, proof=bytes(16), expires=now + PROOF_LIFETIME_MS, task="reconcile", content=content, **no_caller
     )
@@ -157,9 +163,9 @@ def is_idempotent(encoded: bytes) -> bool:
     return request.task != "place" and (request.task != "manage" or request.operation == "DescribeCustomKeyStores")
 
 
-def parse_key_bindings_to_report(encoded: bytes) -> tuple[KeyBinding, ...]:
+def parse_keys_to_reconcile(encoded: bytes) -> tuple[BackingKeyMapping, ...]:
     """Parse the key store service's ``reconcile`` response, which lists the KMS keys to check next.
 
     The response's signature is not verified. The front end uses this function to look up the records of these keys.
     """
-    return KEY_BINDINGS_CODEC.decode(_response_codec.decode(encoded).content)
+    return BACKING_KEY_MAPPINGS_CODEC.decode(_response_codec.decode(encoded).content)

@@ -12,10 +12,10 @@ from keystead.core.domain.state import Version
 from keystead.core.encoding import Bytes16, Bytes32, DomainIdField, StrictCodec
 
 MAX_OPENING_MESSAGE_BYTES: Final = 96
-MAX_MEMBERS: Final = 1024
+MAX_SECURITY_MODULES_PER_MESSAGE: Final = 1024
 """Limit on the members named in a request, and on the members' signed promises in a response."""
 MAX_HOSTS: Final = 256
-MIN_FORMAT_LEVEL_FOR_HOST_LISTS: Final = 3
+MIN_FORMAT_LEVEL_FOR_DISCOVERY: Final = 3
 """Lowest format level at which link services exchange the addresses of hosts."""
 
 CLOCK_SERVICE_NAME: Final = "clock"
@@ -34,14 +34,14 @@ class ForwardConnectionRequest(msgspec.Struct, frozen=True, array_like=True, tag
     service: LinkServiceName
 
 
-class DomainDocumentSyncRequest(msgspec.Struct, frozen=True, array_like=True, tag=2):
+class StartDomainSyncRequest(msgspec.Struct, frozen=True, array_like=True, tag=2):
     """Opens an exchange of domain documents."""
 
     domain: DomainIdField
     """The domain whose documents are exchanged."""
 
 
-class LatestVersionNotice(msgspec.Struct, frozen=True, array_like=True, tag=1):
+class LatestDomainVersionNotice(msgspec.Struct, frozen=True, array_like=True, tag=1):
     """The newest version of the domain that the sender has verified."""
 
     version: Version
@@ -49,20 +49,20 @@ class LatestVersionNotice(msgspec.Struct, frozen=True, array_like=True, tag=1):
     """The hash of its token; the domain's id at version 0."""
 
 
-class FetchVersionRequest(msgspec.Struct, frozen=True, array_like=True, tag=2):
+class DomainVersionRequest(msgspec.Struct, frozen=True, array_like=True, tag=2):
     """Requests the documents of a version."""
 
     version: Version
-    members: Annotated[tuple[Bytes16, ...], msgspec.Meta(max_length=MAX_MEMBERS)]
+    members: Annotated[tuple[Bytes16, ...], msgspec.Meta(max_length=MAX_SECURITY_MODULES_PER_MESSAGE)]
     """The members of the previous version, whose signed promises to install this version are requested."""
 
 
-class FetchVersionResponse(msgspec.Struct, frozen=True, array_like=True, tag=3):
+class DomainVersionResponse(msgspec.Struct, frozen=True, array_like=True, tag=3):
     """The response to DomainVersionRequest: a domain token, and the members' signed promises to install it."""
 
     version: Version
     token: bytes
-    promises: Annotated[tuple[bytes, ...], msgspec.Meta(max_length=MAX_MEMBERS)]
+    promises: Annotated[tuple[bytes, ...], msgspec.Meta(max_length=MAX_SECURITY_MODULES_PER_MESSAGE)]
 
 
 class HostAddress(msgspec.Struct, frozen=True, array_like=True):
@@ -87,8 +87,8 @@ class HostList(msgspec.Struct, frozen=True, array_like=True, tag=4):
     """The other hosts, by the names of their link services."""
 
 
-Opening: TypeAlias = ForwardConnectionRequest | DomainDocumentSyncRequest
-Message: TypeAlias = LatestVersionNotice | FetchVersionRequest | FetchVersionResponse | HostList
+Opening: TypeAlias = ForwardConnectionRequest | StartDomainSyncRequest
+Message: TypeAlias = LatestDomainVersionNotice | DomainVersionRequest | DomainVersionResponse | HostList
 
 OPENING_MESSAGE_CODEC: Final[StrictCodec[Opening]] = StrictCodec(Opening, "the first message between link services")
 MESSAGE_CODEC: Final[StrictCodec[Message]] = StrictCodec(Message, "a message between link services")

@@ -30,10 +30,10 @@ from keystead.core.protocols.sigv4.client_signature import (
 )
 from keystead.identifiers import OperatorId, Region
 from keystead.primitives.digest import Mac, sha256
-from keystead.primitives.labels import Label
-from keystead.primitives.sealing import derive
+from keystead.primitives.labels import DomainSeparationLabel
+from keystead.primitives.sealing import derive_key_material
 
-PROOF_VERSION: Final = 1
+AUTHENTICATION_PROOF_VERSION: Final = 1
 CLIENT_SIGNED_PROOF_VERSION: Final = 2
 """The format version of a proof that contains the client's own signature."""
 PROOF_LIFETIME_MS: Final = 30_000
@@ -43,18 +43,18 @@ MAX_CLOCK_SKEW_MS: Final = 5_000
 _PROOF_HEADER_STRUCT: Final = Struct(">B16s32sQQ")
 """Version, proof id, digest of the body, time of issue, time of expiry."""
 _HEADER_BYTES: Final = _PROOF_HEADER_STRUCT.size
-_ID_SLICE: Final = slice(1, 17)
+_REQUEST_ID_SLICE: Final = slice(1, 17)
 _SIGNATURE_LENGTH_BYTES: Final = 2
 """Size of the length prefix of the client's signature."""
 _TAG_BYTES: Final = 32
-MAX_CACHED_CLAIMS: Final = 1024
+CALLER_CLAIMS_CACHE_ENTRIES: Final = 1024
 MAX_CACHED_CLAIMS_BYTES: Final = 2048
 """Caller claims of this size or more are not cached, which bounds the memory use."""
 
 
 VIA_SERVICE_CONDITION_KEY: Final = "kms:viaservice"
 """The condition key in ``CallerClaims.context`` that names the service acting on the customer's behalf."""
-SESSION_ORIGIN_CONTEXT_KEY: Final = "session-origin"
+ORIGINAL_CALLER_CONTEXT_KEY: Final = "session-origin"
 """The entry of ``CallerClaims.context`` that identifies who started the role chain.
 
 It is ``issuer|subject`` of a verified token, or the unique id of a user or role. Modules record it in the audit trail.
@@ -75,7 +75,7 @@ CREDENTIAL_CONDITION_KEYS: Final = frozenset(
 CONNECTION_CONDITION_KEYS: Final = frozenset(("aws:securetransport", "aws:sourceip", "aws:useragent"))
 """Condition keys for which the authentication service trusts the service that has the client's connection."""
 _PROOF_CONDITION_KEYS: Final = CREDENTIAL_CONDITION_KEYS | CONNECTION_CONDITION_KEYS
-MAX_PRINCIPALS_PER_POLICY: Final = 2_184
+MAX_PRINCIPALS_NAMED_IN_REQUEST: Final = 2_184
 """The number of account ids that fit into a policy of 32,768 bytes."""
 MAX_PRINCIPAL_NAME_CHARACTERS: Final = 640
 """The length of the longest principal ARN, rounded up."""
@@ -95,7 +95,7 @@ class IdentityPolicyClaims(msgspec.Struct, frozen=True, array_like=True, gc=Fals
     session_policies: tuple[str, ...]
 
 
-class SharedClaims(msgspec.Struct, frozen=True, array_like=True, gc=False):
+class CallerClaims(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """Claims that many requests share: the caller, the operation, the front end, and the request context."""
 
     principal: str
@@ -119,7 +119,7 @@ class SharedClaims(msgspec.Struct, frozen=True, array_like=True, gc=False):
     empty.
     """
     existing_principals: Annotated[
-        dict[PrincipalName, PrincipalName], msgspec.Meta(max_length=MAX_PRINCIPALS_PER_POLICY)
+        dict[PrincipalName, PrincipalName], msgspec.Meta(max_length=MAX_PRINCIPALS_NAMED_IN_REQUEST)
     ] = {}
     """The principals in the request's policy or grant that the authentication service found to exist: their unique ids,
     by ARN.
@@ -130,12 +130,12 @@ class SharedClaims(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """The caller's default key, only for operations that use one. It is omitted from the encoding if empty."""
 
     @property
-    def is_forwarded(self) -> bool:
+    def is_made_via_service(self) -> bool:
         """Whether a service, such as the storage service, makes the request on the caller's behalf."""
         return bool(self.chain)
 
     @property
-    def trusted_conditions(self) -> dict[str, str]:
+    def authenticated_condition_values(self) -> dict[str, str]:
         """The policy condition keys for which a module trusts the authentication service.
 
         The module computes all other condition keys itself, and ignores their values in ``context``.
@@ -154,7 +154,7 @@ def _strip_tag_key(condition_key: str) -> str:
     return prefix + slash
 
 
-class Claims(SharedClaims, frozen=True, kw_only=True, gc=False):
+class Claims(CallerClaims, frozen=True, kw_only=True, gc=False):
     """All claims of a proof."""
 
     id: bytes
@@ -171,7 +171,7 @@ class Claims(SharedClaims, frozen=True, kw_only=True, gc=False):
 _encoder: Final = msgspec.msgpack.Encoder()
 
 
-def _encode_claims_array(shared_claims: SharedClaims) -> bytes:
+def _encode_claims_array(shared_claims: CallerClaims) -> bytes:
     """Encode the claims about a caller as a MessagePack array.
 
     The last field, the caller's default KMS key, is omitted if it is empty, because version 0.1 lacks that field.
@@ -180,44 +180,44 @@ def _encode_claims_array(shared_claims: SharedClaims) -> bytes:
     return array if shared_claims.default_key else bytes((array[0] - 1,)) + array[1:-1]
 
 
-_shared_claims_codec: Final[StrictCodec[SharedClaims]] = StrictCodec(
-    SharedClaims, "the shared claims of a proof", _encode_claims_array
+_caller_claims_codec: Final[StrictCodec[CallerClaims]] = StrictCodec(
+    CallerClaims, "the shared claims of a proof", _encode_claims_array
 )
 
 
-def derive_proof_key(session_key: Buffer, out: bytearray | memoryview) -> None:
+def derive_authentication_mac_key(session_key: Buffer, out: bytearray | memoryview) -> None:
     """Derive the 32-byte MAC key for proofs from the authentication service's session key, into ``out``."""
-    derive(session_key, Label.PROOF, b"", out)
+    derive_key_material(session_key, DomainSeparationLabel.PROOF, b"", out)
 
 
-def encode_shared_claims(shared_claims: SharedClaims) -> bytes:
+def encode_caller_claims(shared_claims: CallerClaims) -> bytes:
     """Return the canonical encoding of the claims that many requests share, such as the caller and the operation."""
-    return _shared_claims_codec.encode(shared_claims)
+    return _caller_claims_codec.encode(shared_claims)
 
 
 def get_proof_id(proof: bytes) -> bytes:
     """Return the random id in a request's proof of authentication."""
-    return proof[_ID_SLICE]
+    return proof[_REQUEST_ID_SLICE]
 
 
-def get_encoded_shared_claims(proof: bytes) -> bytes:
+def get_encoded_caller_claims(proof: bytes) -> bytes:
     """Return the raw bytes of the caller claims in an authentication proof, without decoding them.
 
     These claims identify the caller, the operation and the request context.
     """
-    start = _HEADER_BYTES if proof[0] == PROOF_VERSION else _find_signature_end(proof)
+    start = _HEADER_BYTES if proof[0] == AUTHENTICATION_PROOF_VERSION else _get_offset_after_client_signature(proof)
     return proof[start:-_TAG_BYTES]
 
 
-def _find_signature_end(proof: bytes) -> int:
+def _get_offset_after_client_signature(proof: bytes) -> int:
     """Return the offset at which the client's signature ends, in a proof that has one."""
     start = _HEADER_BYTES + _SIGNATURE_LENGTH_BYTES
     return start + int.from_bytes(proof[_HEADER_BYTES:start], "big")
 
 
-def decode_shared_claims(encoded: Buffer) -> SharedClaims:
+def decode_caller_claims(encoded: Buffer) -> CallerClaims:
     """Decode the claims that many requests share, such as the caller and the operation; raises FormatError."""
-    return _shared_claims_codec.decode(encoded)
+    return _caller_claims_codec.decode(encoded)
 
 
 class AuthenticationProofIssuer:
@@ -236,7 +236,7 @@ class AuthenticationProofIssuer:
         """
         if signature:
             shared_claims = len(signature).to_bytes(_SIGNATURE_LENGTH_BYTES, "big") + signature + shared_claims
-        version = CLIENT_SIGNED_PROOF_VERSION if signature else PROOF_VERSION
+        version = CLIENT_SIGNED_PROOF_VERSION if signature else AUTHENTICATION_PROOF_VERSION
         signed_content = _PROOF_HEADER_STRUCT.pack(version, proof_id, body, issued, expires) + shared_claims
         return signed_content + self._mac.compute_tag(signed_content)
 
@@ -271,7 +271,7 @@ def verify_proof(mac: Mac, proof: bytes, audience: OperatorId, body: Buffer, now
     # Stops a front end from attaching the proof to another request body.
     if not compare_digest(claims.body, sha256(body)):
         raise errors.WrongBody("the proof of authentication is for a different request body")
-    return claims if proof[0] == PROOF_VERSION else _verify_client_signature(proof, claims, now)
+    return claims if proof[0] == AUTHENTICATION_PROOF_VERSION else _verify_client_signature(proof, claims, now)
 
 
 def _verify_client_signature(proof: bytes, claims: Claims, now: int) -> Claims:
@@ -280,7 +280,7 @@ def _verify_client_signature(proof: bytes, claims: Claims, now: int) -> Claims:
     Checking the body is not enough. A DescribeKey body is also valid for ShredKey, so a compromised authentication
     service could claim a different action than the client signed.
     """
-    encoded_signature = proof[_HEADER_BYTES + _SIGNATURE_LENGTH_BYTES : _find_signature_end(proof)]
+    encoded_signature = proof[_HEADER_BYTES + _SIGNATURE_LENGTH_BYTES : _get_offset_after_client_signature(proof)]
     signed = verify_client_signature(CLIENT_SIGNATURE_CODEC.decode(encoded_signature), claims.body, now)
     if (signed.action, signed.region, claims.chain) != (claims.action, claims.region, ()):
         raise errors.WrongSignature("the client's signature and the proof of authentication are for different requests")
@@ -292,10 +292,13 @@ def read_unverified_claims(proof: bytes) -> Claims:
 
     This is for services that only relay the proof.
     """
-    if len(proof) < _HEADER_BYTES + _TAG_BYTES or proof[0] not in (PROOF_VERSION, CLIENT_SIGNED_PROOF_VERSION):
+    if len(proof) < _HEADER_BYTES + _TAG_BYTES or proof[0] not in (
+        AUTHENTICATION_PROOF_VERSION,
+        CLIENT_SIGNED_PROOF_VERSION,
+    ):
         raise errors.FormatError("the proof of authentication is malformed or has an unsupported version")
     _, proof_id, body, issued, expires = _PROOF_HEADER_STRUCT.unpack_from(proof)
-    shared_claims = get_encoded_shared_claims(proof)
+    shared_claims = get_encoded_caller_claims(proof)
     fields = (
         _decode_claim_fields_cached(shared_claims)
         if len(shared_claims) < MAX_CACHED_CLAIMS_BYTES
@@ -305,7 +308,7 @@ def read_unverified_claims(proof: bytes) -> Claims:
 
 
 def _decode_claim_fields(shared_claims: bytes) -> tuple[Any, ...]:
-    return msgspec.structs.astuple(_shared_claims_codec.decode(shared_claims))
+    return msgspec.structs.astuple(_caller_claims_codec.decode(shared_claims))
 
 
-_decode_claim_fields_cached: Final = lru_cache(MAX_CACHED_CLAIMS)(_decode_claim_fields)
+_decode_claim_fields_cached: Final = lru_cache(CALLER_CLAIMS_CACHE_ENTRIES)(_decode_claim_fields)

@@ -14,7 +14,7 @@ import msgspec
 from keystead.core.encoding import Bytes16, StrictCodec
 from keystead.core.tokens.envelope import join_length_prefixed
 from keystead.primitives import hpke
-from keystead.primitives.labels import Label
+from keystead.primitives.labels import DomainSeparationLabel
 
 MAX_SEALED_SECRETS_BYTES: Final = 4096
 
@@ -62,4 +62,4 @@ def build_sealing_info(slot: bytes) -> bytes:
 
     It contains the id under which the copy is stored, so the ciphertext cannot be used under another id.
     """
-    return Label.ROOT_KEEPING.value + b"\x00" + join_length_prefixed(slot)
+    return DomainSeparationLabel.ROOT_KEEPING.value + b"\x00" + join_length_prefixed(slot)

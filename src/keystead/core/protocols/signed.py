@@ -10,13 +10,13 @@ from keystead.core.domain.state import DomainState
 from keystead.core.encoding import StrictCodec
 from keystead.errors import FormatError, NotAMember, ProofExpired
 from keystead.identifiers import ModuleId
-from keystead.primitives.labels import Label
+from keystead.primitives.labels import DomainSeparationLabel
 from keystead.primitives.signatures import ED25519_SIGNATURE_BYTES, verify_ed25519
 
 T = TypeVar("T")
 
 
-class ModuleMessage(Protocol):
+class MessageSignedByModule(Protocol):
     """A module's message about a customer's request."""
 
     @property
@@ -28,17 +28,17 @@ class ModuleMessage(Protocol):
         """The expiry time in milliseconds since the Unix epoch. It equals that of the customer's request."""
 
 
-M = TypeVar("M", bound=ModuleMessage)
+M = TypeVar("M", bound=MessageSignedByModule)
 
-SignFunction: TypeAlias = Callable[[Label, bytes], bytes]
+SignFunction: TypeAlias = Callable[[DomainSeparationLabel, bytes], bytes]
 """Signs a message under a label with Ed25519."""
-_VERSION: Final = b"\x01"
+_FORMAT_VERSION_BYTE: Final = b"\x01"
 
 
-class SignedCodec(Generic[T]):
+class SignedMessageCodec(Generic[T]):
     """Codec for signed messages of one type."""
 
-    def __init__(self, kind: type[T], label: Label, name: str) -> None:
+    def __init__(self, kind: type[T], label: DomainSeparationLabel, name: str) -> None:
         """``name`` appears in errors, such as "a key-store request"."""
         self._codec = StrictCodec[T](kind, name)
         self._label = label
@@ -46,13 +46,13 @@ class SignedCodec(Generic[T]):
 
     def encode(self, value: T, sign: SignFunction) -> bytes:
         """Encode and sign the value."""
-        content = _VERSION + self._codec.encode(value)
+        content = _FORMAT_VERSION_BYTE + self._codec.encode(value)
         # The label separates message types, so a signature for one type cannot be replayed as another.
         return content + sign(self._label, content)
 
     def decode(self, encoded: bytes) -> T:
         """Decode without verifying the signature; raises FormatError."""
-        if encoded[:1] != _VERSION:
+        if encoded[:1] != _FORMAT_VERSION_BYTE:
             raise FormatError(f"the data is not {self.name}, or has an unsupported format version")
         return self._codec.decode(encoded[1:-ED25519_SIGNATURE_BYTES])
 
@@ -66,7 +66,9 @@ def get_active_member_keys(state: DomainState) -> dict[ModuleId, bytes]:
     return {member.id: member.ed25519 for member in state.members if member.id in state.active_member_ids}
 
 
-def verify_module_message(codec: SignedCodec[M], encoded: bytes, members: Mapping[ModuleId, bytes], now: int) -> M:
+def verify_module_message(
+    codec: SignedMessageCodec[M], encoded: bytes, members: Mapping[ModuleId, bytes], now: int
+) -> M:
     """Verify and decode a module's message; ``members`` is the result of ``get_active_member_keys``.
 
     Raises FormatError, NotAMember, SignatureError, ProofExpired.

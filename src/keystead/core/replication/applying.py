@@ -129,7 +129,7 @@ def has_pending_replication(metadata: KeyMetadata) -> bool:
     )
 
 
-def build_change_after_acknowledgement(vault: Vault, key: VerifiedKeyRecord, now: int) -> KeyTransaction | None:
+def finish_step_waiting_for_replicas(vault: Vault, key: VerifiedKeyRecord, now: int) -> KeyTransaction | None:
     """Return the change that a primary key had postponed until other regions responded, or None.
 
     There are three cases:
@@ -191,7 +191,7 @@ def apply_replication_message(
     updated = _apply_acknowledgement(key.metadata, related, message)
     if material and key.metadata.shredded and key.metadata.is_replica:
         # The primary was rolled back: it sends material although it had acknowledged the deletion of this replica.
-        updated = shared.remove_from_deleted_regions(
+        updated = shared.forget_deleted_replica(
             key.metadata.region, replace(updated, unacknowledged=_add_regions(updated.unacknowledged, updated.primary))
         )
     if updated == related:
@@ -254,7 +254,7 @@ def _apply_acknowledgement(
         ):
             unacknowledged = (
                 _add_regions(related.unacknowledged, sender)
-                if _reports_missing_material(metadata, message)
+                if _is_replica_missing_new_material(metadata, message)
                 else _remove_regions(related.unacknowledged, sender)
             )
             updated = replace(related, unacknowledged=unacknowledged)
@@ -289,7 +289,7 @@ def _is_replica_ahead(related: MultiRegionState, message: MessageContents) -> bo
     return edition > related.edition or (edition == related.edition and not is_listed)
 
 
-def _reports_missing_material(metadata: KeyMetadata, message: MessageContents) -> bool:
+def _is_replica_missing_new_material(metadata: KeyMetadata, message: MessageContents) -> bool:
     """Whether the message tells a primary key that a replica still lacks the material for the next rotation."""
     return not (metadata.is_replica or metadata.pending is None or message.shared.pending or message.ended)
 
@@ -372,7 +372,9 @@ def _update_replica_from_primary(
     fields |= {"rotation_period": remote.rotation_period, "rotation_due": remote.rotation_due}
     if takes_over:  # a replica is chosen only if it has all versions
         return KeyTransaction((build_next_state(vault, key, **fields),))
-    if shared.lacks_versions(remote.versions, metadata.versions):  # the primary was rolled back, and has to be replaced
+    if shared.lacks_latest_key_versions(
+        remote.versions, metadata.versions
+    ):  # the primary was rolled back, and has to be replaced
         return None
     tokens, removed, versions = synchronize_versions(vault, key, remote, material)
     return KeyTransaction((build_next_state(vault, key, tokens=tokens, removed=removed, **fields, **versions),))

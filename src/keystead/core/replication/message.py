@@ -24,8 +24,8 @@ from keystead.core.tokens.envelope import join_length_prefixed
 from keystead.errors import FormatError, NotAMember, WrongDomain
 from keystead.identifiers import AccountId, KeyId, ModuleId, Region
 from keystead.primitives.digest import hash_with_label, sha256
-from keystead.primitives.hpke import RecipientKey, seal_to
-from keystead.primitives.labels import Label
+from keystead.primitives.hpke import RecipientKey, encrypt_to_public_key
+from keystead.primitives.labels import DomainSeparationLabel
 from keystead.primitives.secret import Secret
 from keystead.primitives.signatures import IdentityKey, verify
 
@@ -82,21 +82,21 @@ class ReplicationMessage(msgspec.Struct, frozen=True, array_like=True):
     signature: bytes
 
 
-def _omit_empty_signers(fields: list[Any]) -> None:
+def _omit_signers_field_if_empty(fields: list[Any]) -> None:
     """Omit the signers field if it is empty, so that the encoding equals that of earlier releases."""
     if not fields[-1]:
         fields.pop()
 
 
 MESSAGE_CONTENTS_CODEC: Final[DocumentCodec[MessageContents]] = DocumentCodec(
-    MessageContents, "keystead letter contents", 1, _omit_empty_signers
+    MessageContents, "keystead letter contents", 1, _omit_signers_field_if_empty
 )
 MESSAGE_CODEC: Final[DocumentCodec[ReplicationMessage]] = DocumentCodec(ReplicationMessage, "keystead letter", 1)
 
 
 def compute_request_digest(body: bytes, principal: str) -> bytes:
     """Hash a request's body digest and principal, to bind a replication message to that request."""
-    return hash_with_label(Label.REPLICATION_MESSAGE, body, principal.encode())
+    return hash_with_label(DomainSeparationLabel.REPLICATION_MESSAGE, body, principal.encode())
 
 
 def sign_message(
@@ -111,7 +111,9 @@ def sign_message(
                 [
                     WrappedKeyMaterial(
                         member.id,
-                        seal_to(member.hpke_public_key, _build_hpke_info(encoded_contents, member.id), packed.view),
+                        encrypt_to_public_key(
+                            member.hpke_public_key, _build_hpke_info(encoded_contents, member.id), packed.view
+                        ),
                     )
                     for member in recipients
                 ]
@@ -120,7 +122,7 @@ def sign_message(
         ReplicationMessage(
             encoded_contents,
             packages,
-            author.sign(Label.REPLICATION_MESSAGE, _encode_signed_data(encoded_contents, packages)),
+            author.sign(DomainSeparationLabel.REPLICATION_MESSAGE, _encode_signed_data(encoded_contents, packages)),
         )
     )
 
@@ -147,7 +149,7 @@ def verify_message(
         raise NotAMember("the module that signed the replication message is not an active member of its domain")
     verify(
         author.identity,
-        Label.REPLICATION_MESSAGE,
+        DomainSeparationLabel.REPLICATION_MESSAGE,
         _encode_signed_data(message.contents, message.packages),
         message.signature,
     )
@@ -173,7 +175,7 @@ def decrypt_material(message: ReplicationMessage, member: ModuleId, key: Recipie
 
 
 def _build_hpke_info(contents: bytes, recipient: bytes) -> bytes:
-    return Label.REPLICATION_MESSAGE.value + b"\x00" + join_length_prefixed(sha256(contents), recipient)
+    return DomainSeparationLabel.REPLICATION_MESSAGE.value + b"\x00" + join_length_prefixed(sha256(contents), recipient)
 
 
 def _encode_signed_data(contents: bytes, packages: tuple[WrappedKeyMaterial, ...]) -> bytes:

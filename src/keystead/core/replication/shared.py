@@ -67,14 +67,14 @@ def get_shared_properties(metadata: KeyMetadata) -> MultiRegionSharedProperties 
         edition=related.edition,
         rotation_period=metadata.rotation_period,
         rotation_due=metadata.rotation_due,
-        versions=tuple([_to_shared_version(version) for version in metadata.versions]),
+        versions=tuple([_to_replicated_key_version(version) for version in metadata.versions]),
         pending=None
         if metadata.pending is None or (metadata.is_replica and lacks_pending_material(metadata))
-        else _to_shared_version(metadata.pending),
+        else _to_replicated_key_version(metadata.pending),
     )
 
 
-def mark_for_replication(before: KeyMetadata, after: KeyMetadata) -> KeyMetadata:
+def record_regions_to_notify(before: KeyMetadata, after: KeyMetadata) -> KeyMetadata:
     """Return the new metadata (``after``), extended by the regions that must receive and acknowledge this change.
 
     Every change of a key passes through this function, so operations need not know which properties are replicated.
@@ -91,9 +91,7 @@ def mark_for_replication(before: KeyMetadata, after: KeyMetadata) -> KeyMetadata
         if after.is_newly_shredded(before):
             # If this region is listed as former, that was an earlier replica: the deletion of this one is not
             # acknowledged yet.
-            return _add_unacknowledged_regions(
-                after, remove_from_deleted_regions(after.region, related), {related.primary}
-            )
+            return _add_unacknowledged_regions(after, forget_deleted_replica(after.region, related), {related.primary})
         return (
             _add_unacknowledged_regions(after, related, {related.primary})
             if _is_pending_material_removed(before, after)
@@ -124,18 +122,18 @@ def get_primary_to_notify_of_deletion(metadata: KeyMetadata) -> Region | None:
     return None if metadata.region in related.former else related.primary
 
 
-def remove_from_deleted_regions(region: Region, related: MultiRegionState) -> MultiRegionState:
+def forget_deleted_replica(region: Region, related: MultiRegionState) -> MultiRegionState:
     """Return the multi-Region state without ``region`` in its list of regions whose replica was deleted."""
     return replace(related, former=tuple([former for former in related.former if former != region]))
 
 
-def lacks_versions(versions: Versions, reference: Versions) -> bool:
+def lacks_latest_key_versions(versions: Versions, reference: Versions) -> bool:
     """Whether ``versions`` is a strict prefix of ``reference``, as after a key was restored from an older backup."""
     ids, expected = ([version.material_id for version in listed] for listed in (versions, reference))
     return len(ids) < len(expected) and ids == expected[: len(ids)]
 
 
-def have_same_versions(ours: Versions, theirs: Versions) -> bool:
+def are_key_versions_identical(ours: Versions, theirs: Versions) -> bool:
     """Whether two copies of a multi-Region key have the same key material, version by version."""
     return [version.material_id for version in ours] == [version.material_id for version in theirs]
 
@@ -152,7 +150,7 @@ def _is_pending_material_removed(before: KeyMetadata, after: KeyMetadata) -> boo
     return before.pending.has_material and not after.pending.has_material
 
 
-def _to_shared_version(version: KeyVersion) -> ReplicatedKeyVersion:
+def _to_replicated_key_version(version: KeyVersion) -> ReplicatedKeyVersion:
     return ReplicatedKeyVersion(version.number, version.material_id, version.created, version.kind)
 
 

@@ -34,7 +34,7 @@ from keystead.errors import FormatError
 from keystead.identifiers import MULTI_REGION_PREFIX, KeyId, format_key_id
 from keystead.primitives.sealing import NONCE_BYTES, OVERHEAD_BYTES
 
-SINGLE_CIPHERTEXT_BLOB_FORMAT: Final = 1
+NON_BATCH_BLOB_FORMAT: Final = 1
 KEY_STORE_BLOB_FORMAT: Final = 2
 BATCH_BLOB_FORMAT: Final = 3
 _BATCH_FORMAT_BYTE: Final = bytes((BATCH_BLOB_FORMAT,))
@@ -53,7 +53,7 @@ KEY_STORE_AUTH_TAG_BYTES: Final = 16
 KEY_STORE_IV_SIZES_BYTES: Final = (12, 16)
 """Accepted sizes of the initialization vector, in bytes."""
 MAX_KEY_STORE_METADATA_BYTES: Final = 20
-_SERVICE_ENCRYPTION_CONTEXT_TAG: Final = b"by a service"
+_ENCRYPTED_BY_SERVICE_MARKER: Final = b"by a service"
 
 
 class CiphertextBlob(msgspec.Struct, frozen=True, gc=False):
@@ -78,7 +78,7 @@ class CiphertextBlob(msgspec.Struct, frozen=True, gc=False):
         """Parse a blob; raises FormatError."""
         if is_too_short(encoded):
             raise FormatError("the ciphertext blob is too short")
-        if encoded[0] not in {SINGLE_CIPHERTEXT_BLOB_FORMAT, BATCH_BLOB_FORMAT}:
+        if encoded[0] not in {NON_BATCH_BLOB_FORMAT, BATCH_BLOB_FORMAT}:
             raise FormatError("unknown ciphertext format")
         version = int.from_bytes(encoded[_KEY_ID_END_OFFSET:_NONCE_START_OFFSET], "big")
         if version == 0:
@@ -87,7 +87,7 @@ class CiphertextBlob(msgspec.Struct, frozen=True, gc=False):
             _decode_key_id(encoded[1], encoded[2:_KEY_ID_END_OFFSET]),
             encoded[_NONCE_START_OFFSET:_NONCE_END_OFFSET],
         )
-        if encoded[0] == SINGLE_CIPHERTEXT_BLOB_FORMAT:
+        if encoded[0] == NON_BATCH_BLOB_FORMAT:
             return cls(key_id, version, nonce, encoded[_NONCE_END_OFFSET:])
         begin = _NONCE_END_OFFSET + _BATCH_INDEX_BYTES
         return cls(key_id, version, nonce, encoded[begin:], int.from_bytes(encoded[_NONCE_END_OFFSET:begin], "big"))
@@ -98,7 +98,7 @@ class CiphertextBlob(msgspec.Struct, frozen=True, gc=False):
 
     @property
     def _format(self) -> int:
-        return SINGLE_CIPHERTEXT_BLOB_FORMAT if self.number is None else BATCH_BLOB_FORMAT
+        return NON_BATCH_BLOB_FORMAT if self.number is None else BATCH_BLOB_FORMAT
 
 
 class KeyStoreCiphertextBlob(msgspec.Struct, frozen=True, gc=False):
@@ -130,7 +130,7 @@ def decode_any_blob(encoded: bytes) -> CiphertextBlob | KeyStoreCiphertextBlob:
     if not encoded or encoded[0] != KEY_STORE_BLOB_FORMAT:
         return CiphertextBlob.decode(encoded)
     # Both formats share their header, and an outer layer is longer than the shortest blob: reuse the checks.
-    parsed = CiphertextBlob.decode(bytes((SINGLE_CIPHERTEXT_BLOB_FORMAT,)) + encoded[1:])
+    parsed = CiphertextBlob.decode(bytes((NON_BATCH_BLOB_FORMAT,)) + encoded[1:])
     return KeyStoreCiphertextBlob(parsed.key_id, parsed.version, encoded[_NONCE_START_OFFSET:])
 
 
@@ -145,7 +145,7 @@ def encode_ciphertext_sequence_number(number: int) -> bytes:
 
 
 def build_ciphertext_associated_data(
-    key_id: KeyId, version: int, encryption_context: Mapping[str, str], blob_format: int = SINGLE_CIPHERTEXT_BLOB_FORMAT
+    key_id: KeyId, version: int, encryption_context: Mapping[str, str], blob_format: int = NON_BATCH_BLOB_FORMAT
 ) -> bytes:
     """Return the associated data of a ciphertext: format, key id, key version and sorted encryption context."""
     head = encode_header(key_id, version, blob_format)
@@ -153,12 +153,12 @@ def build_ciphertext_associated_data(
         return head
     parts = [part.encode() for pair in sorted(encryption_context.items()) for part in pair]
     if isinstance(encryption_context, ServiceEncryptionContext):
-        parts.append(_SERVICE_ENCRYPTION_CONTEXT_TAG)  # this makes the count odd, which no customer's context can be
+        parts.append(_ENCRYPTED_BY_SERVICE_MARKER)  # this makes the count odd, which no customer's context can be
     return head + join_length_prefixed(*parts)
 
 
 @lru_cache(maxsize=4096)
-def encode_header(key_id: KeyId, version: int, blob_format: int = SINGLE_CIPHERTEXT_BLOB_FORMAT) -> bytes:
+def encode_header(key_id: KeyId, version: int, blob_format: int = NON_BATCH_BLOB_FORMAT) -> bytes:
     """Return the first ``HEADER_BYTES`` of a ciphertext blob for this key version."""
     kind = _MULTI_REGION_KEY_ID_TYPE if key_id.startswith(MULTI_REGION_PREFIX) else _SINGLE_REGION_KEY_ID_TYPE
     raw = bytes.fromhex(key_id.removeprefix(MULTI_REGION_PREFIX).replace("-", ""))

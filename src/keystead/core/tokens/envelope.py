@@ -15,7 +15,7 @@ import msgspec
 
 from keystead.errors import FormatError
 from keystead.identifiers import DomainKeyId
-from keystead.primitives.labels import Label
+from keystead.primitives.labels import DomainSeparationLabel
 from keystead.primitives.sealing import NONCE_BYTES, OVERHEAD_BYTES
 
 ENVELOPE_VERSION: Final = 1
@@ -39,19 +39,19 @@ class SealedContentType(IntEnum):
     HSM_KEY_TOKEN = 7
 
     @property
-    def label(self) -> Label:
+    def label(self) -> DomainSeparationLabel:
         """Return the cryptographic domain-separation label for this type of content."""
         return _LABEL_BY_CONTENT_TYPE[self]
 
 
 _LABEL_BY_CONTENT_TYPE: Final = {
-    SealedContentType.KEY_HEAD: Label.KEY_HEAD,
-    SealedContentType.KEY_TOKEN: Label.KEY_TOKEN,
-    SealedContentType.OPERATOR_KEY_TOKEN: Label.OPERATOR_KEY_TOKEN,
-    SealedContentType.IMPORT_TOKEN: Label.IMPORT_TOKEN,
-    SealedContentType.SUSPENDED_KEY_TOKEN: Label.SUSPENDED_KEY_TOKEN,
-    SealedContentType.HANDED_OVER_KEY_TOKEN: Label.HANDED_OVER_KEY_TOKEN,
-    SealedContentType.HSM_KEY_TOKEN: Label.HSM_KEY_TOKEN,
+    SealedContentType.KEY_HEAD: DomainSeparationLabel.KEY_HEAD,
+    SealedContentType.KEY_TOKEN: DomainSeparationLabel.KEY_TOKEN,
+    SealedContentType.OPERATOR_KEY_TOKEN: DomainSeparationLabel.OPERATOR_KEY_TOKEN,
+    SealedContentType.IMPORT_TOKEN: DomainSeparationLabel.IMPORT_TOKEN,
+    SealedContentType.SUSPENDED_KEY_TOKEN: DomainSeparationLabel.SUSPENDED_KEY_TOKEN,
+    SealedContentType.HANDED_OVER_KEY_TOKEN: DomainSeparationLabel.HANDED_OVER_KEY_TOKEN,
+    SealedContentType.HSM_KEY_TOKEN: DomainSeparationLabel.HSM_KEY_TOKEN,
 }
 
 

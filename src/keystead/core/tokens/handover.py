@@ -18,7 +18,7 @@ class SealedKeyVersion(msgspec.Struct, frozen=True, array_like=True):
     """Nonce, ciphertext, tag and commitment."""
 
 
-class SealedKey(msgspec.Struct, frozen=True, array_like=True):
+class EncryptedMaterialForOwner(msgspec.Struct, frozen=True, array_like=True):
     """The encrypted key material that the owner keeps. Its first byte distinguishes it from a ciphertext blob."""
 
     format: Literal[1]
@@ -27,4 +27,4 @@ class SealedKey(msgspec.Struct, frozen=True, array_like=True):
     versions: tuple[SealedKeyVersion, ...]
 
 
-SEALED_KEY_CODEC: Final[StrictCodec[SealedKey]] = StrictCodec(SealedKey, "a sealed key")
+SEALED_KEY_CODEC: Final[StrictCodec[EncryptedMaterialForOwner]] = StrictCodec(EncryptedMaterialForOwner, "a sealed key")

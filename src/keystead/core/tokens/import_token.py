@@ -23,7 +23,7 @@ WrappingAlgorithm: TypeAlias = Literal[
 ]
 
 
-class ImportClaims(msgspec.Struct, frozen=True, array_like=True):
+class KeyImportParameters(msgspec.Struct, frozen=True, array_like=True):
     """How the material must be wrapped, and when the token expires."""
 
     spec: WrappingSpec
@@ -31,7 +31,9 @@ class ImportClaims(msgspec.Struct, frozen=True, array_like=True):
     expires: Annotated[int, msgspec.Meta(ge=1)]
 
 
-_claims_codec: Final[StrictCodec[ImportClaims]] = StrictCodec(ImportClaims, "the claims of an import token")
+_claims_codec: Final[StrictCodec[KeyImportParameters]] = StrictCodec(
+    KeyImportParameters, "the claims of an import token"
+)
 
 
 def build_import_associated_data(account: AccountId, region: Region, key_id: KeyId) -> bytes:
@@ -39,7 +41,7 @@ def build_import_associated_data(account: AccountId, region: Region, key_id: Key
     return join_length_prefixed(account.encode(), region.encode(), key_id.encode())
 
 
-def encode_content(claims: ImportClaims, private_key: Buffer) -> bytearray:
+def encode_content(claims: KeyImportParameters, private_key: Buffer) -> bytearray:
     """Encode the token's content into a buffer, which the caller must wipe."""
     encoded_claims = _claims_codec.encode(claims)
     start = _CLAIMS_LENGTH_BYTES + len(encoded_claims)
@@ -49,7 +51,7 @@ def encode_content(claims: ImportClaims, private_key: Buffer) -> bytearray:
     return packed
 
 
-def parse_content(packed: memoryview) -> tuple[ImportClaims, memoryview]:
+def parse_content(packed: memoryview) -> tuple[KeyImportParameters, memoryview]:
     """Split a decrypted import token into its import parameters and its private key; raises FormatError.
 
     The private key is returned as a view into ``packed``, so that it is not copied.

@@ -11,8 +11,8 @@ from keystead.core.ports import Buffer
 from keystead.core.tokens.envelope import join_length_prefixed
 from keystead.identifiers import AccountId, KeyId, Region
 from keystead.primitives.digest import sha256
-from keystead.primitives.labels import Label
-from keystead.primitives.sealing import RemoteKey, derive
+from keystead.primitives.labels import DomainSeparationLabel
+from keystead.primitives.sealing import RemoteKey, derive_key_material
 
 SECRET_KEY_BYTES_BY_SPEC: Final[Mapping[str, int]] = MappingProxyType(
     {"SYMMETRIC_DEFAULT": 32, "HMAC_224": 28, "HMAC_256": 32, "HMAC_384": 48, "HMAC_512": 64}
@@ -66,5 +66,5 @@ def compute_material_id(key_id: KeyId, material: Buffer | RemoteKey, public_key:
     if public_key:
         return sha256(public_key)
     derived = bytearray(_MATERIAL_ID_BYTES)
-    derive(material, Label.KEY_MATERIAL_ID, key_id.encode(), derived)
+    derive_key_material(material, DomainSeparationLabel.KEY_MATERIAL_ID, key_id.encode(), derived)
     return bytes(derived)

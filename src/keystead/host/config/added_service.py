@@ -15,7 +15,7 @@ from keystead.host.config import production, schema
 from keystead.host.config.toml_io import Configuration
 
 
-def configure_added_service(
+def configure_host_for_new_service(
     service: str,
     current: Mapping[str, msgspec.Struct],
     without_service: production.ProductionSettings,
@@ -24,20 +24,20 @@ def configure_added_service(
     """Return the configuration of a new service, and of each existing service that changes, by name."""
     before, after = production.build_configurations(without_service), production.build_configurations(with_service)
     changed = {
-        name: _merge_difference(current[name], before[name], after[name])
+        name: _apply_generated_changes(current[name], before[name], after[name])
         for name in before
         if name in current and name != service
     }
-    link, generated_link = changed.get(service_names.LINK), after.get(service_names.LINK)
+    link, generated_link = changed.get(service_names.HOST_LINK_SERVICE), after.get(service_names.HOST_LINK_SERVICE)
     if isinstance(link, schema.LinkConfiguration) and service in getattr(generated_link, "offers", ()):
         # A link service configured by version 0.2 forwards only to the services that existed then, so add the new one.
-        changed[service_names.LINK] = replace(
+        changed[service_names.HOST_LINK_SERVICE] = replace(
             link, offers={service: production.format_socket_address(service)} | link.offers
         )
     return {service: after[service]} | {name: merged for name, merged in changed.items() if merged != current[name]}
 
 
-def _merge_difference(current: Configuration, before: msgspec.Struct, after: msgspec.Struct) -> Configuration:
+def _apply_generated_changes(current: Configuration, before: msgspec.Struct, after: msgspec.Struct) -> Configuration:
     """Apply the difference between two generated configurations to the current one, keeping the operator's edits."""
     merged: dict[str, Any] = {}
     for name in current.__struct_fields__:
@@ -45,7 +45,7 @@ def _merge_difference(current: Configuration, before: msgspec.Struct, after: msg
         if old == new:
             continue
         if name == "regions":
-            merged[name] = [_merge_difference(value[0], old[0], new[0]), *value[1:]]
+            merged[name] = [_apply_generated_changes(value[0], old[0], new[0]), *value[1:]]
         elif isinstance(new, dict):
             merged[name] = value | {key: item for key, item in new.items() if key not in old and key not in value}
         elif isinstance(new, list):

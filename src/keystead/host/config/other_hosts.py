@@ -19,7 +19,13 @@ from keystead.errors import OperatorError
 from keystead.host.config import schema
 from keystead.host.config.toml_io import decode, load
 from keystead.host.safe_paths import read_regular_file
-from keystead.host.service_names import AUTHENTICATION, COORDINATOR, DATABASE, EVENTS, KEY_STORES
+from keystead.host.service_names import (
+    AUTHENTICATION_SERVICE,
+    COORDINATOR_SERVICE,
+    DATABASE_AGENT_SERVICE,
+    EVENT_READER_SERVICE,
+    KEY_STORE_SERVICE,
+)
 
 DISCOVERED_HOSTS_FILE: Final = "hosts"
 """Name of the file in the domain directory in which the link service lists the other hosts."""
@@ -59,7 +65,7 @@ class PeerHostAddresses(msgspec.Struct, frozen=True, forbid_unknown_fields=True)
         return [self._format_address(host, module) for host in self.hosts for module in host.modules]
 
     @property
-    def clock_addresses(self) -> dict[str, str]:
+    def time_query_addresses(self) -> dict[str, str]:
         """The address at which each host reports its time, by host name."""
         return self.map_addresses_by_host(CLOCK_SERVICE_NAME)
 
@@ -68,7 +74,7 @@ class PeerHostAddresses(msgspec.Struct, frozen=True, forbid_unknown_fields=True)
         return {host.name: self._format_address(host, service) for host in self.hosts}
 
     @property
-    def local_link_service_address(self) -> str:
+    def address_for_front_end_reports(self) -> str:
         """The address of the socket on which this host's front ends report to its link service.
 
         Its name starts with a dot, so it cannot clash with the sockets that are named after other hosts.
@@ -82,7 +88,7 @@ class PeerHostAddresses(msgspec.Struct, frozen=True, forbid_unknown_fields=True)
 Configuration = TypeVar("Configuration", bound=msgspec.Struct)
 
 
-def load_with_other_hosts(path: Path, schema_type: type[Configuration]) -> Configuration:
+def load_config_with_peer_addresses(path: Path, schema_type: type[Configuration]) -> Configuration:
     """Load a service's configuration, and add the hosts from its ``hosts`` file; raises OperatorError."""
     configuration = load(path, schema_type)
     file = getattr(configuration, "hosts", "")
@@ -120,7 +126,7 @@ def add_other_hosts(configuration: Configuration, others: PeerHostAddresses) -> 
     """Return a service's configuration with the addresses of the remote services that it uses."""
     match configuration:
         case schema.CoordinatorConfiguration():
-            named = others.map_addresses_by_host(COORDINATOR)
+            named = others.map_addresses_by_host(COORDINATOR_SERVICE)
             return replace(
                 configuration,
                 modules=[*configuration.modules, *others.module_addresses],
@@ -130,7 +136,7 @@ def add_other_hosts(configuration: Configuration, others: PeerHostAddresses) -> 
             return replace(
                 configuration,
                 regions=[_add_remote_modules(entry, others) for entry in configuration.regions],
-                others=[*configuration.others, *others.list_addresses(AUTHENTICATION)],
+                others=[*configuration.others, *others.list_addresses(AUTHENTICATION_SERVICE)],
             )
         case schema.CryptographyConfiguration():
             return replace(
@@ -138,30 +144,36 @@ def add_other_hosts(configuration: Configuration, others: PeerHostAddresses) -> 
                 regions=[
                     _add_remote_services(_add_remote_modules(entry, others), others) for entry in configuration.regions
                 ],
-                remote_authentication=[*configuration.remote_authentication, *others.list_addresses(AUTHENTICATION)],
-                clocks=others.clock_addresses | configuration.clocks,
-                link=configuration.link or others.local_link_service_address,
+                remote_authentication=[
+                    *configuration.remote_authentication,
+                    *others.list_addresses(AUTHENTICATION_SERVICE),
+                ],
+                clocks=others.time_query_addresses | configuration.clocks,
+                link=configuration.link or others.address_for_front_end_reports,
             )
         case schema.IdentityConfiguration():
-            remote = [*configuration.remote_authentication, *others.list_addresses(AUTHENTICATION)]
+            remote = [*configuration.remote_authentication, *others.list_addresses(AUTHENTICATION_SERVICE)]
             return replace(configuration, remote_authentication=remote)
         case _ if isinstance(configuration, schema.TLS_SERVER_CONFIGURATIONS):
             return replace(
                 configuration,
                 regions=[_add_remote_modules(entry, others) for entry in configuration.regions],
-                remote_authentication=[*configuration.remote_authentication, *others.list_addresses(AUTHENTICATION)],
+                remote_authentication=[
+                    *configuration.remote_authentication,
+                    *others.list_addresses(AUTHENTICATION_SERVICE),
+                ],
             )
         case schema.LinkConfiguration():
             services = [
-                COORDINATOR,
-                AUTHENTICATION,
-                KEY_STORES,
-                EVENTS,
+                COORDINATOR_SERVICE,
+                AUTHENTICATION_SERVICE,
+                KEY_STORE_SERVICE,
+                EVENT_READER_SERVICE,
                 CLOCK_SERVICE_NAME,
-                *{DATABASE} & configuration.offers.keys(),
+                *{DATABASE_AGENT_SERVICE} & configuration.offers.keys(),
             ]
             peers = [schema.LinkPeer(entry.name, entry.address, [*entry.modules, *services]) for entry in others.hosts]
-            front_ends = configuration.front_ends or others.local_link_service_address
+            front_ends = configuration.front_ends or others.address_for_front_end_reports
             return replace(configuration, peers=[*configuration.peers, *peers], front_ends=front_ends)
         case _:
             return configuration
@@ -175,15 +187,15 @@ def _add_remote_modules(region: Region, others: PeerHostAddresses) -> Region:
 
 
 def _add_remote_services(
-    region: schema.KeyRegionConfiguration, others: PeerHostAddresses
-) -> schema.KeyRegionConfiguration:
+    region: schema.RegionWithDatabaseConfiguration, others: PeerHostAddresses
+) -> schema.RegionWithDatabaseConfiguration:
     """Add the addresses of other hosts' event readers and key store services.
 
     Only one host's key store service is active at a time, and it may be a remote one. A host uses each kind of remote
     service only if it runs that kind itself.
     """
-    key_stores = others.list_addresses(KEY_STORES) if region.key_stores else []
-    events = others.list_addresses(EVENTS) if region.events else []
+    key_stores = others.list_addresses(KEY_STORE_SERVICE) if region.key_stores else []
+    events = others.list_addresses(EVENT_READER_SERVICE) if region.events else []
     return replace(
         region,
         remote_key_stores=[*region.remote_key_stores, *key_stores],

@@ -17,12 +17,12 @@ from keystead.host.config import production, schema
 from keystead.host.config.service_table import SERVICES, TLS_SERVERS, HostSettings
 from keystead.host.listener import ALL_ADDRESSES
 
-STANDBY_AUTHENTICATION_SERVICE: Final = f"{service_names.AUTHENTICATION}-1"
+STANDBY_AUTHENTICATION_SERVICE: Final = f"{service_names.AUTHENTICATION_SERVICE}-1"
 """The authentication service that responds while the first one is down. Both have the same files and signing key."""
-LINK_CONFIGURATION_SUFFIX: Final = ".link"
+LINK_SERVICE_NAME_SUFFIX: Final = ".link"
 """Appended to a service's name to get the configuration name of the link service in the same pod."""
-AUTHENTICATION_SERVICES: Final = (service_names.AUTHENTICATION, STANDBY_AUTHENTICATION_SERVICE)
-OPTIONAL_POD_SERVICES: Final = (service_names.IDENTITY, *TLS_SERVERS)
+AUTHENTICATION_SERVICES: Final = (service_names.AUTHENTICATION_SERVICE, STANDBY_AUTHENTICATION_SERVICE)
+OPTIONAL_POD_SERVICES: Final = (service_names.IDENTITY_SERVICE, *TLS_SERVERS)
 """The optional client-facing services, each of which has its own pod."""
 _CORES_PER_POD: Final = 1
 """Pods have no CPU limit, so a service would otherwise start workers for all cores of the node. Add pods to scale."""
@@ -43,7 +43,7 @@ def list_pod_services(
 ) -> tuple[str, ...]:
     """Return the names of all services that have a pod."""
     further = [name for name in OPTIONAL_POD_SERVICES if SERVICES[name].is_enabled(settings)]
-    return (*modules, service_names.COORDINATOR, *authentication, service_names.CRYPTOGRAPHY, *further)
+    return (*modules, service_names.COORDINATOR_SERVICE, *authentication, service_names.FRONT_END_SERVICE, *further)
 
 
 def build_configurations(
@@ -53,15 +53,15 @@ def build_configurations(
     modules = tuple(settings.modules)
     by_name = production.build_configurations(settings)
     by_name |= dict.fromkeys(
-        authentication, by_name[service_names.AUTHENTICATION]
+        authentication, by_name[service_names.AUTHENTICATION_SERVICE]
     )  # each pod has the same files and sockets
     for service in list_pod_services(modules, settings, authentication):
         others = [entry for entry in authentication if entry != service]
         by_name[service] = _adapt_to_pods(
             by_name[service], [*map(_format_remote_address, modules)], [*map(_format_remote_address, others)]
         )
-        by_name[f"{service}{LINK_CONFIGURATION_SUFFIX}"] = _configure_link(service, modules, others, settings)
-    del by_name[service_names.METRICS]  # this configuration is for all processes of a single host
+        by_name[f"{service}{LINK_SERVICE_NAME_SUFFIX}"] = _configure_link_service(service, modules, others, settings)
+    del by_name[service_names.METRICS_SERVICE]  # this configuration is for all processes of a single host
     # The archiver and the event reader, if enabled, run in each module's pod and need no changes here.
     return by_name
 
@@ -106,47 +106,53 @@ def _adapt_to_pods(configuration: msgspec.Struct, modules: list[str], others: li
             return configuration
 
 
-def _use_remote_modules(region: schema.KeyRegionConfiguration, modules: list[str]) -> schema.KeyRegionConfiguration:
+def _use_remote_modules(
+    region: schema.RegionWithDatabaseConfiguration, modules: list[str]
+) -> schema.RegionWithDatabaseConfiguration:
     """Return a region's configuration with the addresses of the security modules in other pods.
 
     If events are enabled, it also gets the address of the event reader in each of those pods.
     """
-    readers = [f"{entry.rpartition('/')[0]}/{service_names.EVENTS}" for entry in modules] if region.events else []
+    readers = (
+        [f"{entry.rpartition('/')[0]}/{service_names.EVENT_READER_SERVICE}" for entry in modules]
+        if region.events
+        else []
+    )
     return replace(region, modules=modules, events="", remote_events=readers)
 
 
 def _format_remote_address(service: str) -> str:
     """Return the address of the local socket that forwards connections to a service in another pod."""
-    link_directory = production.RUNTIME_DIRECTORY / service_names.LINK
+    link_directory = production.RUNTIME_DIRECTORY / service_names.HOST_LINK_SERVICE
     return f"unix:{link_directory / format_host_name(service) / get_canonical_service_name(service)}"
 
 
-def _configure_link(
+def _configure_link_service(
     service: str, modules: Sequence[str], others: Sequence[str], settings: production.ProductionSettings
 ) -> schema.LinkConfiguration:
     """Return the configuration of the ``link`` service that connects the pod of ``service`` to the other pods.
 
     ``others`` lists the authentication services in other pods.
     """
-    beside_module = [service_names.EVENTS] if settings.events else []
+    beside_module = [service_names.EVENT_READER_SERVICE] if settings.events else []
     to_modules = [_build_peer(entry, [entry]) for entry in modules]
-    to_authentication = [_build_peer(entry, [service_names.AUTHENTICATION]) for entry in others]
+    to_authentication = [_build_peer(entry, [service_names.AUTHENTICATION_SERVICE]) for entry in others]
     peers = {
-        service_names.COORDINATOR: to_modules,
-        service_names.AUTHENTICATION: [*to_modules, *to_authentication],
-        service_names.CRYPTOGRAPHY: [
+        service_names.COORDINATOR_SERVICE: to_modules,
+        service_names.AUTHENTICATION_SERVICE: [*to_modules, *to_authentication],
+        service_names.FRONT_END_SERVICE: [
             *(_build_peer(entry, [entry, *beside_module]) for entry in modules),
             *to_authentication,
         ],
-        service_names.IDENTITY: to_authentication,
+        service_names.IDENTITY_SERVICE: to_authentication,
         **{name: [*to_modules, *to_authentication] for name in TLS_SERVERS},
     }
-    offered: dict[str, list[str]] = {entry: [] for entry in (service_names.CRYPTOGRAPHY, *OPTIONAL_POD_SERVICES)}
+    offered: dict[str, list[str]] = {entry: [] for entry in (service_names.FRONT_END_SERVICE, *OPTIONAL_POD_SERVICES)}
     offered |= {entry: [entry, *beside_module] for entry in modules}
     # A module's pod calls no other service. It still connects to the coordinator's pod, to get the new domain tokens
     # that say which pods may connect to it.
-    wanted = peers.get(get_canonical_service_name(service), [_build_peer(service_names.COORDINATOR, [])])
-    link = production.configure_link(
+    wanted = peers.get(get_canonical_service_name(service), [_build_peer(service_names.COORDINATOR_SERVICE, [])])
+    link = production.configure_link_service(
         settings.domain, offered.get(service, [get_canonical_service_name(service)]), wanted
     )
     return replace(link, host=ALL_ADDRESSES)
@@ -157,7 +163,7 @@ def get_canonical_service_name(service: str) -> str:
 
     The standby authentication service uses the name of the primary one. Every other service uses its own name.
     """
-    return service_names.AUTHENTICATION if service in AUTHENTICATION_SERVICES else service
+    return service_names.AUTHENTICATION_SERVICE if service in AUTHENTICATION_SERVICES else service
 
 
 def _build_peer(service: str, services: list[str]) -> schema.LinkPeer:

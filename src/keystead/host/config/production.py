@@ -38,15 +38,15 @@ HSM_PIN_FILE: Final = "pin"
 HSM_SERVICE_DOMAIN_ID_FILE: Final = "domain"
 """File with the domain ID, in the directory of a device service."""
 CERTIFICATE_FILE: Final = CONFIGURATION_DIRECTORY / "tls.pem"
-CERTIFICATE_KEY_FILE: Final = STATE_DIRECTORY / service_names.CRYPTOGRAPHY / "tls.key"
-STORAGE_CERTIFICATE_KEY_FILE: Final = STATE_DIRECTORY / service_names.STORAGE / CERTIFICATE_KEY_FILE.name
+CERTIFICATE_KEY_FILE: Final = STATE_DIRECTORY / service_names.FRONT_END_SERVICE / "tls.key"
+STORAGE_CERTIFICATE_KEY_FILE: Final = STATE_DIRECTORY / service_names.STORAGE_SERVICE / CERTIFICATE_KEY_FILE.name
 """A copy of the front end's TLS key for the storage service, which may not read the front end's files."""
 IDENTITY_CERTIFICATE_FILE: Final = CONFIGURATION_DIRECTORY / "identity.pem"
-IDENTITY_CERTIFICATE_KEY_FILE: Final = STATE_DIRECTORY / service_names.IDENTITY / CERTIFICATE_KEY_FILE.name
+IDENTITY_CERTIFICATE_KEY_FILE: Final = STATE_DIRECTORY / service_names.IDENTITY_SERVICE / CERTIFICATE_KEY_FILE.name
 """A separate key, so that a compromised front end cannot impersonate the identity service."""
 ARCHIVER_SOCKET_DIRECTORY: Final = "archiver"
 """Directory for the archiver's own sockets. It is not named ``audit``, which holds the modules' trail sockets."""
-IDENTITY_AUDIT_SOCKET_DIRECTORY: Final = f"{service_names.AUDIT}-{service_names.AUTHENTICATION}"
+SOCKET_DIRECTORY_FOR_IAM_AUDIT: Final = f"{service_names.AUDIT_ARCHIVER_SERVICE}-{service_names.AUTHENTICATION_SERVICE}"
 """Directory of the socket on which the authentication service serves its audit trail."""
 ARCHIVER_PUBLIC_KEY_FILE: Final = CONFIGURATION_DIRECTORY / "audit.pub"
 """Public key of the archiver, for the modules."""
@@ -78,7 +78,7 @@ CONTAINER_USER_AND_GROUP_IDS: Final[Mapping[str, int]] = {
 """The numeric IDs of users and groups in containers. They never change, because they are stored on volumes."""
 
 
-class UnixAccounts(msgspec.Struct, frozen=True):
+class UnixUsersAndGroups(msgspec.Struct, frozen=True):
     """The numeric IDs of users and groups, by name."""
 
     users: Mapping[str, int]
@@ -95,15 +95,15 @@ class UnixAccounts(msgspec.Struct, frozen=True):
             ) from None
 
 
-def read_unix_accounts(root: Path) -> UnixAccounts:
+def read_unix_accounts(root: Path) -> UnixUsersAndGroups:
     """Return the Unix users and groups from ``etc/passwd`` and ``etc/group`` under the directory ``root``.
 
     Raises NotFoundError if a file cannot be read.
     """
-    return UnixAccounts(_read_ids(root / "etc" / "passwd"), _read_ids(root / "etc" / "group"))
+    return UnixUsersAndGroups(_read_uids_or_gids(root / "etc" / "passwd"), _read_uids_or_gids(root / "etc" / "group"))
 
 
-def _read_ids(file: Path) -> dict[str, int]:
+def _read_uids_or_gids(file: Path) -> dict[str, int]:
     """Return the IDs in a passwd(5) or group(5) file, by name."""
     try:
         lines = file.read_text(errors="replace").splitlines()
@@ -138,8 +138,8 @@ REPOSITORY_DIRECTORY_OWNERSHIP: Final = DirectoryOwnership(
     REPOSITORY_DIRECTORY, "keystead-coordinator", "keystead-to-repository", 0o2770, 0o660
 )
 
-AUDIT_SOCKET_DIRECTORY_OWNERSHIP: Final = DirectoryOwnership(
-    RUNTIME_DIRECTORY / service_names.AUDIT, "keystead-module", "keystead-to-audit", 0o2750
+OWNERSHIP_OF_AUDIT_SOCKETS: Final = DirectoryOwnership(
+    RUNTIME_DIRECTORY / service_names.AUDIT_ARCHIVER_SERVICE, "keystead-module", "keystead-to-audit", 0o2750
 )
 """Directory of the sockets on which modules serve their audit trails."""
 
@@ -151,7 +151,7 @@ def format_socket_address(service_name: str) -> str:
 
 def format_monitoring_address(service_name: str) -> str:
     """Return the address at which a service reports health and metrics."""
-    directory = ARCHIVER_SOCKET_DIRECTORY if service_name == service_names.AUDIT else service_name
+    directory = ARCHIVER_SOCKET_DIRECTORY if service_name == service_names.AUDIT_ARCHIVER_SERVICE else service_name
     return f"unix:{RUNTIME_DIRECTORY / directory / 'monitoring'}"
 
 
@@ -168,14 +168,18 @@ _PRODUCTION_LAYOUT_PATHS: Final = service_table.LayoutPaths(
     keeper_socket=lambda module: RUNTIME_DIRECTORY / module / "keeper",
     audit_socket=lambda service_name: (
         RUNTIME_DIRECTORY
-        / (IDENTITY_AUDIT_SOCKET_DIRECTORY if service_name == service_names.AUTHENTICATION else service_names.AUDIT)
+        / (
+            SOCKET_DIRECTORY_FOR_IAM_AUDIT
+            if service_name == service_names.AUTHENTICATION_SERVICE
+            else service_names.AUDIT_ARCHIVER_SERVICE
+        )
         / f"{service_name}.sock"
     ),
-    audit_socket_pattern=RUNTIME_DIRECTORY / f"{service_names.AUDIT}*" / "*.sock",
+    audit_socket_pattern=RUNTIME_DIRECTORY / f"{service_names.AUDIT_ARCHIVER_SERVICE}*" / "*.sock",
     archiver_key=ARCHIVER_PUBLIC_KEY_FILE,
     certificate=locate_public_certificate,
-    storage_key=STATE_DIRECTORY / service_names.locate_operator_key(service_names.STORAGE),
-    object_store_credentials=STATE_DIRECTORY / service_names.STORAGE / OBJECT_STORE_CREDENTIALS_FILE,
+    storage_key=STATE_DIRECTORY / service_names.locate_operator_key(service_names.STORAGE_SERVICE),
+    object_store_credentials=STATE_DIRECTORY / service_names.STORAGE_SERVICE / OBJECT_STORE_CREDENTIALS_FILE,
     has_separate_users=True,
 )
 
@@ -264,16 +268,16 @@ def strip_credentials_from_url(url: str) -> str:
 def build_configurations(choices: ProductionSettings) -> dict[str, msgspec.Struct]:
     """Return the configuration of each service of the host, by name."""
     paths = replace(_PRODUCTION_LAYOUT_PATHS, hosts=str(HOSTS_FILE)) if choices.name else _PRODUCTION_LAYOUT_PATHS
-    region = schema.KeyRegionConfiguration(
+    region = schema.RegionWithDatabaseConfiguration(
         region=choices.region,
         domain_directory=str(DOMAIN_DIRECTORY),
         domain=choices.domain,
         modules=[format_socket_address(name) for name in choices.modules],
-        repository=choices.locate_repository(service_names.CRYPTOGRAPHY),
-        key_stores=format_socket_address(service_names.KEY_STORES) if choices.key_stores else "",
-        events=format_socket_address(service_names.EVENTS) if choices.events else "",
+        repository=choices.locate_repository(service_names.FRONT_END_SERVICE),
+        key_stores=format_socket_address(service_names.KEY_STORE_SERVICE) if choices.key_stores else "",
+        events=format_socket_address(service_names.EVENT_READER_SERVICE) if choices.events else "",
     )
-    database_url = "" if choices.database is None else choices.locate_repository(service_names.AUTHENTICATION)
+    database_url = "" if choices.database is None else choices.locate_repository(service_names.AUTHENTICATION_SERVICE)
     key_stores = [str(KEY_STORE_SERVICE_PUBLIC_KEY_FILE)] if choices.key_stores else []
     by_name: dict[str, msgspec.Struct] = {
         name: replace(
@@ -282,30 +286,32 @@ def build_configurations(choices: ProductionSettings) -> dict[str, msgspec.Struc
         )
         for name in choices.modules
     }
-    by_name[service_names.COORDINATOR] = service_table.configure_coordinator(
-        replace(region, repository=choices.locate_repository(service_names.COORDINATOR)), paths, choices.name
+    by_name[service_names.COORDINATOR_SERVICE] = service_table.configure_coordinator(
+        replace(region, repository=choices.locate_repository(service_names.COORDINATOR_SERVICE)), paths, choices.name
     )
-    by_name[service_names.AUTHENTICATION] = service_table.configure_authentication(
+    by_name[service_names.AUTHENTICATION_SERVICE] = service_table.configure_authentication(
         choices, [region], database_url, paths, key_stores
     )
-    by_name[service_names.CRYPTOGRAPHY] = service_table.configure_front_end(choices, [region], paths)
-    agent = [service_names.DATABASE] if choices.has_own_database else []  # its configuration is written earlier
+    by_name[service_names.FRONT_END_SERVICE] = service_table.configure_front_end(choices, [region], paths)
+    agent = (
+        [service_names.DATABASE_AGENT_SERVICE] if choices.has_own_database else []
+    )  # its configuration is written earlier
     if choices.name:
         offered = (
             *choices.modules,
-            service_names.COORDINATOR,
-            service_names.AUTHENTICATION,
-            service_names.KEY_STORES,
-            service_names.EVENTS,
+            service_names.COORDINATOR_SERVICE,
+            service_names.AUTHENTICATION_SERVICE,
+            service_names.KEY_STORE_SERVICE,
+            service_names.EVENT_READER_SERVICE,
             *agent,
         )
-        by_name[service_names.LINK] = configure_link(
+        by_name[service_names.HOST_LINK_SERVICE] = configure_link_service(
             choices.domain, offered, hosts=paths.hosts, public_address=choices.address
         )
     if choices.object_store is not None:
-        by_name[service_names.STORAGE] = service_table.configure_storage(
+        by_name[service_names.STORAGE_SERVICE] = service_table.configure_storage(
             _derive_storage_service_settings(choices),
-            [replace(region, repository=choices.locate_repository(service_names.STORAGE))],
+            [replace(region, repository=choices.locate_repository(service_names.STORAGE_SERVICE))],
             paths,
             object_store=choices.object_store,
             known_as=choices.known_as,
@@ -313,10 +319,12 @@ def build_configurations(choices: ProductionSettings) -> dict[str, msgspec.Struc
     if choices.identity is not None:
         certificate = {"tls_cert": choices.identity.tls_cert, "tls_key": choices.identity.tls_key}
         identity_settings = replace(choices, port=IDENTITY_PORT, **certificate)
-        by_name[service_names.IDENTITY] = service_table.configure_identity(identity_settings, region, paths)
+        by_name[service_names.IDENTITY_SERVICE] = service_table.configure_identity_service(
+            identity_settings, region, paths
+        )
     if choices.key_stores:
-        authentication = format_socket_address(service_names.AUTHENTICATION)
-        by_name[service_names.KEY_STORES] = service_table.configure_key_stores(
+        authentication = format_socket_address(service_names.AUTHENTICATION_SERVICE)
+        by_name[service_names.KEY_STORE_SERVICE] = service_table.configure_key_stores(
             choices, choices.key_stores, region, "", paths, authentication
         )
     enabled = [service for service in SINGLE_INSTANCE_SERVICES if service.is_enabled(choices)]
@@ -330,7 +338,7 @@ def build_configurations(choices: ProductionSettings) -> dict[str, msgspec.Struc
     processes = {
         name: format_monitoring_address(name) for name in (*choices.modules, *(service.name for service in enabled))
     }
-    by_name[service_names.METRICS] = service_table.configure_metrics(
+    by_name[service_names.METRICS_SERVICE] = service_table.configure_metrics(
         choices.metrics_port, processes, paths, choices.metrics_host
     )
     # Added last, so that device services are not in the list of the metrics exporter, which may not connect to them.
@@ -352,7 +360,7 @@ def _derive_storage_service_settings(choices: ProductionSettings) -> ProductionS
     return replace(choices, port=STORAGE_PORT, tls_key=key)
 
 
-def configure_link(
+def configure_link_service(
     domain: str,
     offered: Iterable[str],
     peers: Iterable[schema.LinkPeer] = (),
@@ -365,16 +373,16 @@ def configure_link(
     either in ``peers`` or in a file whose path is ``hosts``.
     """
     return schema.LinkConfiguration(
-        operator_key=_PRODUCTION_LAYOUT_PATHS.locate_operator_key(service_names.LINK),
+        operator_key=_PRODUCTION_LAYOUT_PATHS.locate_operator_key(service_names.HOST_LINK_SERVICE),
         domain_directory=str(DOMAIN_DIRECTORY),
         domain=domain,
         host="0.0.0.0",  # noqa: S104 - for other hosts, whose links it authenticates
         port=LINK_PORT,
         offers={name: format_socket_address(name) for name in offered},
         peers=list(peers),
-        sockets=f"unix:{RUNTIME_DIRECTORY / service_names.LINK}/HOST/ROLE",
+        sockets=f"unix:{RUNTIME_DIRECTORY / service_names.HOST_LINK_SERVICE}/HOST/ROLE",
         group_may_connect=True,
-        monitoring=format_monitoring_address(service_names.LINK),
+        monitoring=format_monitoring_address(service_names.HOST_LINK_SERVICE),
         hosts=hosts,
         address=public_address,
     )
@@ -386,7 +394,7 @@ def _configure_device(module: str, device: schema.HardwareSecurityModule) -> sch
     That service has its own copies of the HSM's PIN and of the domain ID.
     """
     directory = STATE_DIRECTORY / service_names.format_device_service_name(module)
-    return service_table.configure_device(
+    return service_table.configure_hsm_service(
         module,
         replace(device, pin_file=str(directory / HSM_PIN_FILE)),
         directory / HSM_SERVICE_DOMAIN_ID_FILE,

@@ -44,7 +44,7 @@ def compute_shared_rate(configured: Mapping[str, float], quota: str) -> float:
     return _choose_rate(configured, quota, SHARED_QUOTA_RATES[quota])
 
 
-def compute_identity_rates(configured: Mapping[str, float]) -> dict[str, float]:
+def compute_sts_and_iam_rate_limits(configured: Mapping[str, float]) -> dict[str, float]:
     """Return the rates of the AWS STS and AWS IAM quotas; raises like ``compute_rates``."""
     _check_rates(configured)
     return {name: _choose_rate(configured, name, default) for name, default in IDENTITY_RATES.items()}

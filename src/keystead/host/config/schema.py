@@ -29,8 +29,8 @@ HOST_AND_PORT_PATTERN: Final = r"\A(?:[A-Za-z0-9._-]{1,253}|\[[0-9A-Fa-f:.]{2,45
 """``HOST`` or ``HOST:PORT``, as in a URL."""
 
 T = TypeVar("T")
-MANAGED_FIELD_MARKER: Final = "set by keystead up"
-SetByUp: TypeAlias = Annotated[T, MANAGED_FIELD_MARKER]
+SET_BY_KEYSTEAD_UP_ANNOTATION: Final = "set by keystead up"
+SetByUp: TypeAlias = Annotated[T, SET_BY_KEYSTEAD_UP_ANNOTATION]
 """Marks an optional field that ``keystead up`` sets at each start. Edits of other optional fields are preserved."""
 
 
@@ -41,7 +41,7 @@ class _MonitoredConfiguration(msgspec.Struct, frozen=True, forbid_unknown_fields
     """Address at which the service reports health and metrics, such as ``unix:run/NAME.monitoring.sock``."""
 
 
-class AuditedConfiguration(_MonitoredConfiguration, frozen=True, forbid_unknown_fields=True, kw_only=True):
+class AuditTrailConfiguration(_MonitoredConfiguration, frozen=True, forbid_unknown_fields=True, kw_only=True):
     """Fields of every service that has an audit trail."""
 
     audit_listen: SetByUp[str | None] = None
@@ -55,7 +55,7 @@ class AuditedConfiguration(_MonitoredConfiguration, frozen=True, forbid_unknown_
     """Maximum size of the trail, as a fraction of its size plus free space; above it, archived files expire earlier."""
 
 
-class ModuleConfiguration(AuditedConfiguration, frozen=True, forbid_unknown_fields=True):
+class ModuleConfiguration(AuditTrailConfiguration, frozen=True, forbid_unknown_fields=True):
     """Configuration of a security module."""
 
     name: str
@@ -98,7 +98,7 @@ class PartnerDomain(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """Hexadecimal ID of the domain."""
 
 
-class PartnersConfiguration(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+class TrustedRegionsConfiguration(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """Domains of other regions that a security module exchanges key material with."""
 
     partners: list[PartnerDomain]
@@ -157,7 +157,7 @@ class RegionConfiguration(msgspec.Struct, frozen=True, forbid_unknown_fields=Tru
     """Addresses of modules on other hosts, used when those in ``modules`` are down or busy; reloaded at runtime."""
 
 
-class KeyRegionConfiguration(RegionConfiguration, frozen=True, forbid_unknown_fields=True, kw_only=True):
+class RegionWithDatabaseConfiguration(RegionConfiguration, frozen=True, forbid_unknown_fields=True, kw_only=True):
     """A region whose keys a front end serves: the fields above, and these."""
 
     repository: str
@@ -174,7 +174,7 @@ class KeyRegionConfiguration(RegionConfiguration, frozen=True, forbid_unknown_fi
     """Addresses of the event readers of other hosts; reloaded at runtime."""
 
 
-class AuthenticationConfiguration(AuditedConfiguration, frozen=True, forbid_unknown_fields=True):
+class AuthenticationConfiguration(AuditTrailConfiguration, frozen=True, forbid_unknown_fields=True):
     """Configuration of the authentication service."""
 
     directory: str
@@ -210,7 +210,7 @@ class CryptographyConfiguration(_MonitoredConfiguration, frozen=True, forbid_unk
 
     operator_key: str
     """OpenSSH private key file of the service's operator, which needs the permission serve in each domain."""
-    regions: list[KeyRegionConfiguration]
+    regions: list[RegionWithDatabaseConfiguration]
     """Regions that are served, each with its own domain and key repository."""
     authentication: str
     """Address of the authentication service on this host; reloaded at runtime."""
@@ -251,7 +251,7 @@ class StorageConfiguration(_MonitoredConfiguration, frozen=True, forbid_unknown_
 
     operator_key: str
     """OpenSSH private key file of the service's operator, which needs the permission serve in each domain."""
-    regions: list[KeyRegionConfiguration]
+    regions: list[RegionWithDatabaseConfiguration]
     """Regions that are served, each with its own domain and key repository."""
     authentication: str
     """Address of the authentication service on this host; reloaded at runtime."""
@@ -325,7 +325,7 @@ class KmipConfiguration(_MonitoredConfiguration, frozen=True, forbid_unknown_fie
 
     operator_key: str
     """OpenSSH private key file of the service's operator, which needs the permission kmip."""
-    regions: Annotated[list[KeyRegionConfiguration], msgspec.Meta(min_length=1, max_length=1)]
+    regions: Annotated[list[RegionWithDatabaseConfiguration], msgspec.Meta(min_length=1, max_length=1)]
     """The one region whose keys protect the KMIP objects."""
     authentication: str
     """Address of the authentication service on this host; reloaded at runtime."""

@@ -143,7 +143,7 @@ def configure_module(
         attestation_roots=list(map(str, settings.attestation_roots)),
         key_stores=[]
         if settings.key_stores is None
-        else [f"{paths.locate_operator_key(service_names.KEY_STORES)}.pub"],
+        else [f"{paths.locate_operator_key(service_names.KEY_STORE_SERVICE)}.pub"],
         partners=paths.partners,
         monitoring=paths.monitoring_address(name),
         **({"audit_listen": f"unix:{paths.audit_socket(name)}"} if settings.events else {})
@@ -159,7 +159,7 @@ def _build_audit_fields(service: str, settings: HostSettings, paths: LayoutPaths
     return {**trail, "audit_keep": settings.audit_keep}
 
 
-def configure_device(
+def configure_hsm_service(
     module: str, hsm: config_schema.HardwareSecurityModule, domain_file: Path, paths: LayoutPaths
 ) -> config_schema.DeviceConfiguration:
     """Return the configuration of the device service, which accesses an HSM on behalf of a security module."""
@@ -179,22 +179,22 @@ def configure_device(
 
 
 def configure_coordinator(
-    region: config_schema.KeyRegionConfiguration, paths: LayoutPaths, name: str = ""
+    region: config_schema.RegionWithDatabaseConfiguration, paths: LayoutPaths, name: str = ""
 ) -> config_schema.CoordinatorConfiguration:
     """Return the configuration of a region's coordinator.
 
     ``name`` identifies this host in a multi-host deployment, and is empty otherwise.
     """
     return config_schema.CoordinatorConfiguration(
-        listen=paths.address(service_names.COORDINATOR),
-        operator_key=paths.locate_operator_key(service_names.COORDINATOR),
+        listen=paths.address(service_names.COORDINATOR_SERVICE),
+        operator_key=paths.locate_operator_key(service_names.COORDINATOR_SERVICE),
         domain_directory=region.domain_directory,
         domain=region.domain,
         modules=region.modules,
         repository=region.repository,
         group_may_connect=paths.has_separate_users,
         name=name,
-        monitoring=paths.monitoring_address(service_names.COORDINATOR),
+        monitoring=paths.monitoring_address(service_names.COORDINATOR_SERVICE),
         hosts=paths.hosts,
     )
 
@@ -212,9 +212,9 @@ def configure_authentication(
     store services.
     """
     return config_schema.AuthenticationConfiguration(
-        directory=str(paths.state / service_names.AUTHENTICATION),
-        listen=paths.address(service_names.AUTHENTICATION),
-        operator_key=paths.locate_operator_key(service_names.AUTHENTICATION),
+        directory=str(paths.state / service_names.AUTHENTICATION_SERVICE),
+        listen=paths.address(service_names.AUTHENTICATION_SERVICE),
+        operator_key=paths.locate_operator_key(service_names.AUTHENTICATION_SERVICE),
         regions=[
             config_schema.RegionConfiguration(region.region, region.domain_directory, region.domain, region.modules)
             for region in regions
@@ -222,38 +222,38 @@ def configure_authentication(
         group_may_connect=paths.has_separate_users,
         register=database_url,
         key_stores=list(key_stores),
-        monitoring=paths.monitoring_address(service_names.AUTHENTICATION),
+        monitoring=paths.monitoring_address(service_names.AUTHENTICATION_SERVICE),
         hosts=paths.hosts,
         cores=settings.cores,
-        fetcher=paths.address(service_names.FETCHER) if settings.issuer_hosts else "",
+        fetcher=paths.address(service_names.JWKS_FETCHER_SERVICE) if settings.issuer_hosts else "",
         request_quotas=request_quotas.parse_options(settings.request_quotas),
-        **_build_audit_fields(service_names.AUTHENTICATION, settings, paths),
+        **_build_audit_fields(service_names.AUTHENTICATION_SERVICE, settings, paths),
     )
 
 
-def configure_fetcher(
+def configure_jwks_fetcher(
     settings: HostSettings, _region: config_schema.RegionConfiguration, paths: LayoutPaths
 ) -> config_schema.FetcherConfiguration:
     """Return the configuration of the fetcher, the service that downloads the public keys of identity providers."""
     return config_schema.FetcherConfiguration(
-        listen=paths.address(service_names.FETCHER),
+        listen=paths.address(service_names.JWKS_FETCHER_SERVICE),
         hosts=list(settings.issuer_hosts),
         group_may_connect=paths.has_separate_users,
-        monitoring=paths.monitoring_address(service_names.FETCHER),
+        monitoring=paths.monitoring_address(service_names.JWKS_FETCHER_SERVICE),
     )
 
 
 def configure_front_end(
     settings: HostSettings,
-    regions: Sequence[config_schema.KeyRegionConfiguration],
+    regions: Sequence[config_schema.RegionWithDatabaseConfiguration],
     paths: LayoutPaths,
     listener: int | None = None,
 ) -> config_schema.CryptographyConfiguration:
     """Return the configuration of the front end, which may inherit its listening socket."""
     return config_schema.CryptographyConfiguration(
-        operator_key=paths.locate_operator_key(service_names.CRYPTOGRAPHY),
+        operator_key=paths.locate_operator_key(service_names.FRONT_END_SERVICE),
         regions=list(regions),
-        authentication=paths.address(service_names.AUTHENTICATION),
+        authentication=paths.address(service_names.AUTHENTICATION_SERVICE),
         host=settings.host,
         port=settings.port,
         listener=listener,
@@ -261,7 +261,7 @@ def configure_front_end(
         tls_key=_format_optional_path(settings.tls_key),
         request_quotas=request_quotas.parse_options(settings.request_quotas),
         most_keys=settings.most_keys,
-        monitoring=paths.monitoring_address(service_names.CRYPTOGRAPHY),
+        monitoring=paths.monitoring_address(service_names.FRONT_END_SERVICE),
         group_may_connect=paths.has_separate_users,
         hosts=paths.hosts,
         cores=settings.cores,
@@ -270,7 +270,7 @@ def configure_front_end(
 
 def configure_storage(
     settings: HostSettings,
-    regions: Sequence[config_schema.KeyRegionConfiguration],
+    regions: Sequence[config_schema.RegionWithDatabaseConfiguration],
     paths: LayoutPaths,
     *,
     object_store: str,
@@ -284,7 +284,7 @@ def configure_storage(
     return config_schema.StorageConfiguration(
         operator_key=str(paths.storage_key),
         regions=list(regions),
-        authentication=paths.address(service_names.AUTHENTICATION),
+        authentication=paths.address(service_names.AUTHENTICATION_SERVICE),
         object_store=object_store,
         object_store_credentials=str(paths.object_store_credentials),
         host=settings.host,
@@ -294,13 +294,13 @@ def configure_storage(
         tls_cert=_format_optional_path(settings.tls_cert),
         tls_key=_format_optional_path(settings.tls_key),
         request_quotas=request_quotas.parse_options(settings.request_quotas),
-        monitoring=paths.monitoring_address(service_names.STORAGE),
+        monitoring=paths.monitoring_address(service_names.STORAGE_SERVICE),
         group_may_connect=paths.has_separate_users,
         hosts=paths.hosts,
     )
 
 
-def configure_identity(
+def configure_identity_service(
     settings: HostSettings, region: config_schema.RegionConfiguration, paths: LayoutPaths, listener: int | None = None
 ) -> config_schema.IdentityConfiguration:
     """Return the configuration of the identity service.
@@ -308,39 +308,39 @@ def configure_identity(
     The port and the certificate in ``settings`` must be those of this service, not those of the front end.
     """
     return config_schema.IdentityConfiguration(
-        operator_key=paths.locate_operator_key(service_names.IDENTITY),
+        operator_key=paths.locate_operator_key(service_names.IDENTITY_SERVICE),
         domain_directory=region.domain_directory,
         domain=region.domain,
-        authentication=paths.address(service_names.AUTHENTICATION),
+        authentication=paths.address(service_names.AUTHENTICATION_SERVICE),
         host=settings.host,
         port=settings.port,
         listener=listener,
         tls_cert=_format_optional_path(settings.tls_cert),
         tls_key=_format_optional_path(settings.tls_key),
         names=list(settings.identity_names),
-        monitoring=paths.monitoring_address(service_names.IDENTITY),
+        monitoring=paths.monitoring_address(service_names.IDENTITY_SERVICE),
         group_may_connect=paths.has_separate_users,
         hosts=paths.hosts,
     )
 
 
 def configure_kmip(
-    settings: HostSettings, region: config_schema.KeyRegionConfiguration, paths: LayoutPaths
+    settings: HostSettings, region: config_schema.RegionWithDatabaseConfiguration, paths: LayoutPaths
 ) -> config_schema.KmipConfiguration:
     """Return the configuration of the KMIP service."""
     kmip = settings.kmip or TlsServerSettings(port=config_schema.KMIP_PORT)
     return config_schema.KmipConfiguration(
-        operator_key=paths.locate_operator_key(service_names.KMIP),
+        operator_key=paths.locate_operator_key(service_names.KMIP_SERVICE),
         regions=[msgspec.structs.replace(region, key_stores="", events="")],
-        authentication=paths.address(service_names.AUTHENTICATION),
-        tls_cert=str(kmip.tls_cert or paths.certificate(service_names.KMIP)),
-        tls_key=str(kmip.tls_key or paths.state / service_names.KMIP / TLS_KEY_FILE),
+        authentication=paths.address(service_names.AUTHENTICATION_SERVICE),
+        tls_cert=str(kmip.tls_cert or paths.certificate(service_names.KMIP_SERVICE)),
+        tls_key=str(kmip.tls_key or paths.state / service_names.KMIP_SERVICE / TLS_KEY_FILE),
         host=settings.host,
         port=kmip.port,
         listener=kmip.listener,
         request_quotas=request_quotas.parse_options(settings.request_quotas),
         most_keys=settings.most_keys,
-        monitoring=paths.monitoring_address(service_names.KMIP),
+        monitoring=paths.monitoring_address(service_names.KMIP_SERVICE),
         group_may_connect=paths.has_separate_users,
         hosts=paths.hosts,
     )
@@ -349,7 +349,7 @@ def configure_kmip(
 def configure_key_stores(
     settings: HostSettings,
     backing: Path,
-    region: config_schema.KeyRegionConfiguration,
+    region: config_schema.RegionWithDatabaseConfiguration,
     database_url: str,
     paths: LayoutPaths,
     authentication: str,
@@ -360,9 +360,9 @@ def configure_key_stores(
     service, which all regions of a host share.
     """
     return config_schema.KeyStoresConfiguration(
-        directory=str(paths.state / service_names.KEY_STORES),
-        listen=paths.address(service_names.KEY_STORES),
-        signing_key=paths.locate_operator_key(service_names.KEY_STORES),
+        directory=str(paths.state / service_names.KEY_STORE_SERVICE),
+        listen=paths.address(service_names.KEY_STORE_SERVICE),
+        signing_key=paths.locate_operator_key(service_names.KEY_STORE_SERVICE),
         domain_directory=region.domain_directory,
         domain=region.domain,
         backing=str(backing),
@@ -370,7 +370,7 @@ def configure_key_stores(
         group_may_connect=paths.has_separate_users,
         register=database_url,
         authentication=authentication,
-        monitoring=paths.monitoring_address(service_names.KEY_STORES),
+        monitoring=paths.monitoring_address(service_names.KEY_STORE_SERVICE),
     )
 
 
@@ -379,11 +379,11 @@ def configure_archiver(
 ) -> config_schema.AuditConfiguration:
     """Return the configuration of the archiver, the service that copies audit trails to their archives."""
     return config_schema.AuditConfiguration(
-        directory=str(paths.state / service_names.AUDIT),
+        directory=str(paths.state / service_names.AUDIT_ARCHIVER_SERVICE),
         trails=str(paths.audit_socket_pattern),
-        signing_key=paths.locate_operator_key(service_names.AUDIT),
+        signing_key=paths.locate_operator_key(service_names.AUDIT_ARCHIVER_SERVICE),
         destinations=list(settings.audit_archives),
-        monitoring=paths.monitoring_address(service_names.AUDIT),
+        monitoring=paths.monitoring_address(service_names.AUDIT_ARCHIVER_SERVICE),
         group_may_connect=paths.has_separate_users,
     )
 
@@ -393,13 +393,13 @@ def configure_event_reader(
 ) -> config_schema.EventsConfiguration:
     """Return the configuration of a region's event reader, which lets accounts look up who used their keys."""
     return config_schema.EventsConfiguration(
-        directory=str(paths.state / service_names.EVENTS),
-        listen=paths.address(service_names.EVENTS),
+        directory=str(paths.state / service_names.EVENT_READER_SERVICE),
+        listen=paths.address(service_names.EVENT_READER_SERVICE),
         trails=str(paths.audit_socket("module-*")),
         domain_directory=region.domain_directory,
         domain=region.domain,
         group_may_connect=paths.has_separate_users,
-        monitoring=paths.monitoring_address(service_names.EVENTS),
+        monitoring=paths.monitoring_address(service_names.EVENT_READER_SERVICE),
     )
 
 
@@ -411,7 +411,7 @@ def configure_metrics(
         port=port,
         host=host,
         processes=dict(processes),
-        monitoring=paths.monitoring_address(service_names.METRICS),
+        monitoring=paths.monitoring_address(service_names.METRICS_SERVICE),
         group_may_connect=paths.has_separate_users,
     )
 
@@ -428,7 +428,9 @@ class Service(msgspec.Struct, frozen=True):
     schema: type[msgspec.Struct]
     enabled_by: str = ""
     """The ``HostSettings`` field that enables the service when it is set; empty if the service is not optional."""
-    configure: Callable[[HostSettings, config_schema.KeyRegionConfiguration, LayoutPaths], msgspec.Struct] | None = None
+    configure: (
+        Callable[[HostSettings, config_schema.RegionWithDatabaseConfiguration, LayoutPaths], msgspec.Struct] | None
+    ) = None
     """Builds its configuration; None if each deployment layout builds it itself, because more arguments are needed."""
     user_id: int | None = None
     """ID of its user and group in containers. IDs never change, because they are stored on volumes."""
@@ -472,10 +474,10 @@ class Service(msgspec.Struct, frozen=True):
 
 
 _SERVICE_DEFINITIONS: Final = (
-    Service(service_names.DEVICE, config_schema.DeviceConfiguration, user_id=7610, socket_group_id=7621),
-    Service(service_names.MODULE, config_schema.ModuleConfiguration, user_id=7601, socket_group_id=7611),
+    Service(service_names.HSM_SERVICE_PREFIX, config_schema.DeviceConfiguration, user_id=7610, socket_group_id=7621),
+    Service(service_names.SECURITY_MODULE, config_schema.ModuleConfiguration, user_id=7601, socket_group_id=7611),
     Service(
-        service_names.COORDINATOR,
+        service_names.COORDINATOR_SERVICE,
         config_schema.CoordinatorConfiguration,
         user_id=7602,
         socket_group_id=7612,
@@ -485,7 +487,7 @@ _SERVICE_DEFINITIONS: Final = (
         is_per_region=True,
     ),
     Service(
-        service_names.KEY_STORES,
+        service_names.KEY_STORE_SERVICE,
         config_schema.KeyStoresConfiguration,
         enabled_by="key_stores",
         user_id=7605,
@@ -494,14 +496,14 @@ _SERVICE_DEFINITIONS: Final = (
         has_state=True,
         is_per_region=True,
         dependents=(
-            service_names.AUTHENTICATION,
-            service_names.CRYPTOGRAPHY,
-            service_names.STORAGE,
-            service_names.MODULE,
+            service_names.AUTHENTICATION_SERVICE,
+            service_names.FRONT_END_SERVICE,
+            service_names.STORAGE_SERVICE,
+            service_names.SECURITY_MODULE,
         ),
     ),
     Service(
-        service_names.AUDIT,
+        service_names.AUDIT_ARCHIVER_SERVICE,
         config_schema.AuditConfiguration,
         enabled_by="audit_archives",
         configure=configure_archiver,
@@ -510,11 +512,11 @@ _SERVICE_DEFINITIONS: Final = (
         has_state=True,
         has_container=False,
         is_per_region=True,
-        dependents=(service_names.AUTHENTICATION, service_names.MODULE),
+        dependents=(service_names.AUTHENTICATION_SERVICE, service_names.SECURITY_MODULE),
         option_field="destinations",
     ),
     Service(
-        service_names.EVENTS,
+        service_names.EVENT_READER_SERVICE,
         config_schema.EventsConfiguration,
         enabled_by="events",
         configure=configure_event_reader,
@@ -522,10 +524,10 @@ _SERVICE_DEFINITIONS: Final = (
         socket_group_id=7625,
         has_state=True,
         is_per_region=True,
-        dependents=(service_names.MODULE,),
+        dependents=(service_names.SECURITY_MODULE,),
     ),
     Service(
-        service_names.AUTHENTICATION,
+        service_names.AUTHENTICATION_SERVICE,
         config_schema.AuthenticationConfiguration,
         user_id=7603,
         socket_group_id=7613,
@@ -534,7 +536,7 @@ _SERVICE_DEFINITIONS: Final = (
         has_state=True,
     ),
     Service(
-        service_names.CRYPTOGRAPHY,
+        service_names.FRONT_END_SERVICE,
         config_schema.CryptographyConfiguration,
         user_id=7604,
         permission="serve",
@@ -542,7 +544,7 @@ _SERVICE_DEFINITIONS: Final = (
         has_state=True,
     ),
     Service(
-        service_names.STORAGE,
+        service_names.STORAGE_SERVICE,
         config_schema.StorageConfiguration,
         enabled_by="object_store",
         user_id=7622,
@@ -553,7 +555,7 @@ _SERVICE_DEFINITIONS: Final = (
         option_field="object_store",
     ),
     Service(
-        service_names.IDENTITY,
+        service_names.IDENTITY_SERVICE,
         config_schema.IdentityConfiguration,
         enabled_by="identity",
         user_id=7623,
@@ -562,7 +564,7 @@ _SERVICE_DEFINITIONS: Final = (
         option_field="tls_cert",
     ),
     Service(
-        service_names.KMIP,
+        service_names.KMIP_SERVICE,
         config_schema.KmipConfiguration,
         enabled_by="kmip",
         configure=configure_kmip,
@@ -575,17 +577,17 @@ _SERVICE_DEFINITIONS: Final = (
         option_field="tls_cert",
     ),
     Service(
-        service_names.FETCHER,
+        service_names.JWKS_FETCHER_SERVICE,
         config_schema.FetcherConfiguration,
         enabled_by="issuer_hosts",
-        configure=configure_fetcher,
+        configure=configure_jwks_fetcher,
         user_id=7626,
         socket_group_id=7627,
-        dependents=(service_names.AUTHENTICATION,),
+        dependents=(service_names.AUTHENTICATION_SERVICE,),
         option_field="hosts",
     ),
     Service(
-        service_names.LINK,
+        service_names.HOST_LINK_SERVICE,
         config_schema.LinkConfiguration,
         enabled_by="name",
         user_id=7606,
@@ -594,14 +596,19 @@ _SERVICE_DEFINITIONS: Final = (
         has_state=True,
     ),
     Service(
-        service_names.DATABASE, config_schema.DatabaseConfiguration, enabled_by="has_own_database", has_container=False
+        service_names.DATABASE_AGENT_SERVICE,
+        config_schema.DatabaseConfiguration,
+        enabled_by="has_own_database",
+        has_container=False,
     ),
-    Service(service_names.METRICS, config_schema.MetricsConfiguration, enabled_by="metrics_port", user_id=7609),
+    Service(service_names.METRICS_SERVICE, config_schema.MetricsConfiguration, enabled_by="metrics_port", user_id=7609),
 )
 SERVICES: Final[Mapping[str, Service]] = {service.name: service for service in _SERVICE_DEFINITIONS}
 """All services by name, in the order in which ``keystead up`` starts them."""
 SINGLE_INSTANCE_SERVICES: Final = tuple(
-    service for service in _SERVICE_DEFINITIONS if service.name not in {service_names.MODULE, service_names.DEVICE}
+    service
+    for service in _SERVICE_DEFINITIONS
+    if service.name not in {service_names.SECURITY_MODULE, service_names.HSM_SERVICE_PREFIX}
 )
 """The services that a host has at most one of: all but the numbered security modules and device services."""
 TLS_SERVERS: Final = tuple(service.name for service in _SERVICE_DEFINITIONS if service.tls_port)

@@ -30,23 +30,23 @@ from keystead.host.plan import ProcessSpec, StartupPlan
 from keystead.host.system import HostDisk
 from keystead.host.terminal import try_print_message
 
-_OTHER_REGION_DOMAINS_FILE: Final = RUN_DIRECTORY / "partners.toml"
+_TRUSTED_REGIONS_FILE: Final = RUN_DIRECTORY / "partners.toml"
 """Lists the domains of the host's other regions, for a region's modules."""
-_SUPERVISED_LAYOUT_PATHS: Final = service_table.LayoutPaths(
+_PATHS_FOR_KEYSTEAD_UP: Final = service_table.LayoutPaths(
     state=Path(),
     domain=DOMAIN_DIRECTORY,
     address=service_names.format_socket_address,
     monitoring_address=service_names.format_monitoring_address,
     keeper_socket=lambda module: RUN_DIRECTORY / f"{module}.keeper",
-    audit_socket=lambda role: RUN_DIRECTORY / f"{role}.{service_names.AUDIT}",
-    audit_socket_pattern=RUN_DIRECTORY / f"*.{service_names.AUDIT}",
-    archiver_key=Path(f"{service_names.locate_operator_key(service_names.AUDIT)}.pub"),
+    audit_socket=lambda role: RUN_DIRECTORY / f"{role}.{service_names.AUDIT_ARCHIVER_SERVICE}",
+    audit_socket_pattern=RUN_DIRECTORY / f"*.{service_names.AUDIT_ARCHIVER_SERVICE}",
+    archiver_key=Path(f"{service_names.locate_operator_key(service_names.AUDIT_ARCHIVER_SERVICE)}.pub"),
     certificate=lambda service: Path(service) / service_table.TLS_CERTIFICATE_FILE,
     storage_key=service_names.locate_operator_key(
-        service_names.CRYPTOGRAPHY
+        service_names.FRONT_END_SERVICE
     ),  # older domains list no separate key for it
     object_store_credentials=OBJECT_STORE_KEY_FILE,
-    partners=str(_OTHER_REGION_DOMAINS_FILE),
+    partners=str(_TRUSTED_REGIONS_FILE),
 )
 """All paths are relative to a region's directory, which is the working directory of its services."""
 
@@ -63,25 +63,27 @@ class RegionSpec(msgspec.Struct, frozen=True):
 
     def build_shared_configuration(
         self, *, key_stores: bool = False, events: bool = False
-    ) -> schema.KeyRegionConfiguration:
+    ) -> schema.RegionWithDatabaseConfiguration:
         """Return this region's settings for use by a service that all regions share.
 
         Such a service runs in the data directory, so the paths are relative to that directory.
         """
         directory = self.location.directory
-        return schema.KeyRegionConfiguration(
+        return schema.RegionWithDatabaseConfiguration(
             region=self.location.region,
             domain_directory=str(directory / DOMAIN_DIRECTORY),
             domain=self.domain,
             modules=[service_names.format_regional_address(self.location, name) for name in self.modules],
             repository=self.repository or str(directory / SQLITE_FILE),
-            key_stores=service_names.format_regional_address(self.location, service_names.KEY_STORES)
+            key_stores=service_names.format_regional_address(self.location, service_names.KEY_STORE_SERVICE)
             if key_stores
             else "",
-            events=service_names.format_regional_address(self.location, service_names.EVENTS) if events else "",
+            events=service_names.format_regional_address(self.location, service_names.EVENT_READER_SERVICE)
+            if events
+            else "",
         )
 
-    def build_local_configuration(self) -> schema.KeyRegionConfiguration:
+    def build_local_configuration(self) -> schema.RegionWithDatabaseConfiguration:
         """Return the region's configuration with paths relative to its own directory, for services that run there."""
         return replace(self, location=RegionDirectory(self.location.region, Path())).build_shared_configuration()
 
@@ -94,8 +96,8 @@ def prepare_module(name: str, plan: StartupPlan, location: RegionDirectory) -> t
     root_slot = service_names.detect_root_secret_storage(location.directory / name)
     module = _prepare_process(
         name,
-        service_names.MODULE,
-        service_table.configure_module(name, root_slot, plan, _SUPERVISED_LAYOUT_PATHS),
+        service_names.SECURITY_MODULE,
+        service_table.configure_module(name, root_slot, plan, _PATHS_FOR_KEYSTEAD_UP),
         location,
     )
     return (prepare_device(name, location), module) if root_slot == "pkcs11" else (module,)
@@ -104,11 +106,11 @@ def prepare_module(name: str, plan: StartupPlan, location: RegionDirectory) -> t
 def prepare_device(module: str, location: RegionDirectory) -> ProcessSpec:
     """Write the configuration of the service that accesses a security module's HSM, and return the process to start."""
     device = load(location.directory / module / service_names.HSM_CONFIG_FILE, schema.HardwareSecurityModule)
-    configuration = service_table.configure_device(
-        module, device, service_names.locate_pinned_domain_id_file(module), _SUPERVISED_LAYOUT_PATHS
+    configuration = service_table.configure_hsm_service(
+        module, device, service_names.locate_pinned_domain_id_file(module), _PATHS_FOR_KEYSTEAD_UP
     )
     return _prepare_process(
-        service_names.format_device_service_name(module), service_names.DEVICE, configuration, location
+        service_names.format_device_service_name(module), service_names.HSM_SERVICE_PREFIX, configuration, location
     )
 
 
@@ -124,14 +126,16 @@ def write_partner_domains_file(regions: Sequence[RegionSpec]) -> None:
             if other is not region
         ]
         HostDisk(directory / RUN_DIRECTORY).write(
-            _OTHER_REGION_DOMAINS_FILE.name, dump(schema.PartnersConfiguration(partners)).encode()
+            _TRUSTED_REGIONS_FILE.name, dump(schema.TrustedRegionsConfiguration(partners)).encode()
         )
 
 
 def prepare_coordinator(served: RegionSpec) -> ProcessSpec:
     """Write the configuration of a region's coordinator, and return the process to start."""
-    configuration = service_table.configure_coordinator(served.build_local_configuration(), _SUPERVISED_LAYOUT_PATHS)
-    return _prepare_process(service_names.COORDINATOR, service_names.COORDINATOR, configuration, served.location)
+    configuration = service_table.configure_coordinator(served.build_local_configuration(), _PATHS_FOR_KEYSTEAD_UP)
+    return _prepare_process(
+        service_names.COORDINATOR_SERVICE, service_names.COORDINATOR_SERVICE, configuration, served.location
+    )
 
 
 def prepare_services(plan: StartupPlan, regions: Sequence[RegionSpec]) -> list[ProcessSpec]:
@@ -141,7 +145,7 @@ def prepare_services(plan: StartupPlan, regions: Sequence[RegionSpec]) -> list[P
             service.name, service.name, _configure_service(service, served, plan, regions), served.location
         )
         for service, served in _list_enabled_services(plan, regions)
-        if service.name != service_names.COORDINATOR
+        if service.name != service_names.COORDINATOR_SERVICE
     ]
 
 
@@ -164,42 +168,40 @@ def _configure_service(
     configuration: msgspec.Struct
     match service.name:
         case _ if service.configure is not None:
-            configuration = service.configure(plan, region, _SUPERVISED_LAYOUT_PATHS)
-        case service_names.AUTHENTICATION:
-            key = f"{service_names.locate_operator_key(service_names.KEY_STORES)}.pub"
+            configuration = service.configure(plan, region, _PATHS_FOR_KEYSTEAD_UP)
+        case service_names.AUTHENTICATION_SERVICE:
+            key = f"{service_names.locate_operator_key(service_names.KEY_STORE_SERVICE)}.pub"
             keys = [str(other.location.directory / key) for other in regions if plan.key_stores is not None]
             configuration = service_table.configure_authentication(
-                plan, all_regions, database, _SUPERVISED_LAYOUT_PATHS, keys
+                plan, all_regions, database, _PATHS_FOR_KEYSTEAD_UP, keys
             )
-        case service_names.CRYPTOGRAPHY:
-            configuration = service_table.configure_front_end(
-                plan, all_regions, _SUPERVISED_LAYOUT_PATHS, plan.listener
-            )
-        case service_names.KEY_STORES if plan.key_stores is not None:
+        case service_names.FRONT_END_SERVICE:
+            configuration = service_table.configure_front_end(plan, all_regions, _PATHS_FOR_KEYSTEAD_UP, plan.listener)
+        case service_names.KEY_STORE_SERVICE if plan.key_stores is not None:
             authentication = (
-                f"unix:{relpath(RUN_DIRECTORY / service_names.AUTHENTICATION, served.location.directory)}.sock"
+                f"unix:{relpath(RUN_DIRECTORY / service_names.AUTHENTICATION_SERVICE, served.location.directory)}.sock"
             )
             configuration = service_table.configure_key_stores(
-                plan, plan.key_stores, region, database, _SUPERVISED_LAYOUT_PATHS, authentication
+                plan, plan.key_stores, region, database, _PATHS_FOR_KEYSTEAD_UP, authentication
             )
-        case service_names.STORAGE if plan.storage is not None and plan.object_store is not None:
+        case service_names.STORAGE_SERVICE if plan.storage is not None and plan.object_store is not None:
             storage = service_table.configure_storage(
                 replace(plan, port=plan.storage.port),
                 all_regions,
-                _SUPERVISED_LAYOUT_PATHS,
+                _PATHS_FOR_KEYSTEAD_UP,
                 object_store=plan.object_store,
                 known_as=plan.known_as,
                 listener=plan.storage.listener,
             )
             configuration = replace(storage, object_store_folder=str(OBJECT_STORE_DIRECTORY))
-        case service_names.IDENTITY if plan.identity is not None:
+        case service_names.IDENTITY_SERVICE if plan.identity is not None:
             settings = replace(plan, port=plan.identity.port)
-            configuration = service_table.configure_identity(
-                settings, region, _SUPERVISED_LAYOUT_PATHS, plan.identity.listener
+            configuration = service_table.configure_identity_service(
+                settings, region, _PATHS_FOR_KEYSTEAD_UP, plan.identity.listener
             )
-        case service_names.METRICS if plan.metrics_port is not None:
+        case service_names.METRICS_SERVICE if plan.metrics_port is not None:
             configuration = service_table.configure_metrics(
-                plan.metrics_port, _list_monitoring_addresses(plan, regions), _SUPERVISED_LAYOUT_PATHS
+                plan.metrics_port, _list_monitoring_addresses(plan, regions), _PATHS_FOR_KEYSTEAD_UP
             )
         case _:
             raise NotImplementedError(f"keystead up cannot configure the service {service.name}")
@@ -217,7 +219,7 @@ def _list_monitoring_addresses(plan: StartupPlan, regions: Sequence[RegionSpec])
 
 def format_process_name(name: str, location: RegionDirectory) -> str:
     """Return a process's name for messages: ``NAME`` in the installation's original region, else ``REGION/NAME``."""
-    return name if location.is_first else f"{location.region}/{name}"
+    return name if location.is_initial_region else f"{location.region}/{name}"
 
 
 def _prepare_process(name: str, kind: str, configuration: msgspec.Struct, location: RegionDirectory) -> ProcessSpec:
@@ -226,7 +228,7 @@ def _prepare_process(name: str, kind: str, configuration: msgspec.Struct, locati
     # Replaced atomically: the running process reloads it periodically.
     HostDisk(location.directory / RUN_DIRECTORY).write(path.name, dump(configuration).encode())
     listener = getattr(configuration, "listener", None)
-    sockets = {service_names.METRICS: RUN_DIRECTORY / f"{name}.monitoring.sock"}  # it has no other Unix socket
+    sockets = {service_names.METRICS_SERVICE: RUN_DIRECTORY / f"{name}.monitoring.sock"}  # it has no other Unix socket
     return ProcessSpec(
         name=format_process_name(name, location),
         arguments=("serve", kind, "--config", str(path)),

@@ -43,7 +43,9 @@ class DeliveryPosition(msgspec.Struct, frozen=True, array_like=True):
     """Digest of its last block; empty if unknown."""
 
 
-_POSITION_CODEC: Final[StrictCodec[DeliveryPosition]] = StrictCodec(DeliveryPosition, "a position in an audit trail")
+_DELIVERY_POSITION_CODEC: Final[StrictCodec[DeliveryPosition]] = StrictCodec(
+    DeliveryPosition, "a position in an audit trail"
+)
 
 
 class ArchivedTrail:
@@ -66,13 +68,13 @@ class ArchivedTrail:
         self._reader: TrailReader | None = None
         """Positioned at the end of the last archived file; None if the next file must start a new trail."""
 
-    async def update(self, status: archiving.TrailStatus) -> None:
+    async def remove_expired_audit_files(self, status: archiving.TrailStatus) -> None:
         """Verify and store every finished audit file that the archive lacks."""
         if not 0 < status.first <= status.last:
             return
         self.missing_count = _count_undelivered_files(status, self.last_archived_part)
         if self._module != status.module or self.last_archived_part > status.last:
-            await self._find_position(status)
+            await self._find_last_archived_file(status)
         self._module = None  # after any error, query the archive again
         for part in range(max(self.last_archived_part + 1, status.first), status.last + 1):
             await asyncio.to_thread(self._store, status.module, part, await self._source.read(part))
@@ -102,7 +104,7 @@ class ArchivedTrail:
 
     def _begin_trail(self, module: bytes) -> None:
         """Choose the name of a new trail in the archive."""
-        self._trails = _select_module_trails(module, self._archive.list_trails())
+        self._trails = _filter_audit_trails_by_module(module, self._archive.list_trails())
         if self._trails and not self._archive.list_audit_file_numbers(self._trails[-1]):
             return  # an interruption left it empty
         self._trails.append(choose_next_trail_name(module, self._trails))
@@ -115,13 +117,13 @@ class ArchivedTrail:
                 reason="the module was restored, lost audit files, or had its trail replaced: compare both trails",
             )
 
-    async def _find_position(self, status: archiving.TrailStatus) -> None:
+    async def _find_last_archived_file(self, status: archiving.TrailStatus) -> None:
         """Find the last audit file that was archived, so that archiving can resume after it.
 
         An archive can hold several audit trails of one module, for example after a restore. This method picks the trail
         that agrees with the files on the module's disk.
         """
-        trails = _select_module_trails(status.module, await asyncio.to_thread(self._archive.list_trails))
+        trails = _filter_audit_trails_by_module(status.module, await asyncio.to_thread(self._archive.list_trails))
         for count in range(len(trails), 0, -1):
             parts = await asyncio.to_thread(self._archive.list_audit_file_numbers, trails[count - 1], status.first - 1)
             if parts and parts[-1] <= status.last:
@@ -134,7 +136,7 @@ class ArchivedTrail:
         self._trails, self.last_archived_part, self._reader = trails, 0, None
 
 
-def _select_module_trails(module: bytes, trails: Iterable[str]) -> list[str]:
+def _filter_audit_trails_by_module(module: bytes, trails: Iterable[str]) -> list[str]:
     return [trail for trail in select_trail_names(trails) if trail.startswith(module.hex())]
 
 
@@ -179,7 +181,7 @@ class AuditFileCleanup:
         self._source = source
         self._key = key
 
-    async def update(self, status: archiving.TrailStatus) -> None:
+    async def remove_expired_audit_files(self, status: archiving.TrailStatus) -> None:
         """Let the security module delete its expired audit files, after verifying their copies in every archive.
 
         The module's own retention settings decide which files have expired.
@@ -224,12 +226,12 @@ class EventDelivery:
         self.missing_count = 0
         """Number of finished audit files that are not sent yet."""
 
-    async def update(self, status: archiving.TrailStatus) -> None:
+    async def remove_expired_audit_files(self, status: archiving.TrailStatus) -> None:
         """Send every finished audit file that the collector lacks."""
         file = f"{status.module.hex()}-{sha256(self.name.encode()).hex()[:16]}"
         stored = self._disk.read(file)
         start = DeliveryPosition(max(status.first, 1) - 1, b"")
-        position = start if stored is None else _POSITION_CODEC.decode(stored)
+        position = start if stored is None else _DELIVERY_POSITION_CODEC.decode(stored)
         if position.part > status.last:
             position = start
         while missing := _count_undelivered_files(status, position.part):
@@ -239,7 +241,7 @@ class EventDelivery:
                 position = start  # the trail has restarted, or no archive has the file
                 continue
             position = DeliveryPosition(position.part + 1, await asyncio.to_thread(self._send, content))
-            self._disk.write(file, _POSITION_CODEC.encode(position))
+            self._disk.write(file, _DELIVERY_POSITION_CODEC.encode(position))
         self.missing_count = 0
 
     async def _read(self, part: int, status: archiving.TrailStatus) -> bytes | None:
@@ -338,9 +340,14 @@ class Archiver:
         deliveries = [EventDelivery(sink, source, copies, self._disk, self._report) for sink in self._sinks]
         self._destinations += [*copies, *deliveries]
         repeat = partial(self._poll, source)
-        yield from (repeat(copy.update, "trail_not_archived", copy.name) for copy in copies)
-        yield from (repeat(delivery.update, "events_not_delivered", delivery.name) for delivery in deliveries)
-        yield repeat(AuditFileCleanup(copies, source, self._key).update, "part_not_removed", address)
+        yield from (repeat(copy.remove_expired_audit_files, "trail_not_archived", copy.name) for copy in copies)
+        yield from (
+            repeat(delivery.remove_expired_audit_files, "events_not_delivered", delivery.name)
+            for delivery in deliveries
+        )
+        yield repeat(
+            AuditFileCleanup(copies, source, self._key).remove_expired_audit_files, "part_not_removed", address
+        )
 
     async def _poll(
         self,

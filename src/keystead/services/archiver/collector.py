@@ -49,7 +49,7 @@ class SyslogCollector:
             lines = (encode_syslog_message(entry, self._sender) for entry in entries)
             while batch := b"".join(islice(lines, _MESSAGES_PER_WRITE)):
                 connection.sendall(batch)
-            _close_and_confirm(connection)
+            _finish_sending_and_confirm_delivery(connection)
 
 
 def encode_syslog_message(entry: AuditEntry, sender: str) -> bytes:
@@ -59,7 +59,7 @@ def encode_syslog_message(entry: AuditEntry, sender: str) -> bytes:
     return b"%d %s" % (len(text), text)
 
 
-def _close_and_confirm(connection: ssl.SSLSocket) -> None:
+def _finish_sending_and_confirm_delivery(connection: ssl.SSLSocket) -> None:
     """Shut down sending, and wait until the collector has read everything and closed its side; raises OSError."""
     with suppress(ssl.SSLError):  # many collectors just close the TCP connection
         connection.unwrap()

@@ -21,7 +21,7 @@ def generate_access_key(prefix: str, randomness: Randomness) -> AccessKey:
 
 def generate_id(prefix: str, randomness: Randomness) -> str:
     """Return a random unique id with this prefix."""
-    return prefix + _map_to_alphabet(randomness.token(_RANDOM_ID_CHARACTER_COUNT), _BASE32_ALPHABET)
+    return prefix + _map_to_alphabet(randomness.generate_bytes(_RANDOM_ID_CHARACTER_COUNT), _BASE32_ALPHABET)
 
 
 def _map_to_alphabet(random_bytes: bytes | memoryview, alphabet: str) -> str:

@@ -18,7 +18,7 @@ from keystead.core.audit.identity_events import (
     build_host_event,
     build_identity_block,
 )
-from keystead.core.audit.writing import MultiProcessAuditTrail, ServiceSigner
+from keystead.core.audit.writing import MultiProcessAuditTrail, OperatorKeySigner
 from keystead.core.domain.state import derive_operator_id
 from keystead.core.identities.differences import describe_differences
 from keystead.core.identities.entry_fields import record_change_in_history
@@ -32,9 +32,9 @@ from keystead.services.authentication.reconciling import PendingMerge
 
 _EVENT_ID_BYTES: Final = 16
 
-REVOCATION_RESERVE_BYTES: Final = 64 * 1024 * 1024
+RESERVED_DISK_SPACE_BYTES: Final = 64 * 1024 * 1024
 """Disk space reserved for revocations: for their audit records, and for rewriting the identity store."""
-_MAX_RESERVE_FRACTION: Final = 0.1
+_MAX_RESERVED_FRACTION_OF_DISK: Final = 0.1
 """On a small disk, the reserve is limited to this fraction."""
 _REVOKING_ACTIONS: Final = ("iam:Delete", "iam:Detach", "iam:UpdateAccessKey")
 """Prefixes of the revoking IAM actions, whose audit records may use half of the reserved disk space."""
@@ -44,7 +44,7 @@ def _compute_required_free_bytes(event: IdentityAuditEvent, disk_size: int) -> f
     """Return how many bytes must be free for this event to be recorded."""
     if event.standing.principal.startswith(HOST_USER_PREFIX):
         return 0
-    reserve = min(REVOCATION_RESERVE_BYTES, _MAX_RESERVE_FRACTION * disk_size)
+    reserve = min(RESERVED_DISK_SPACE_BYTES, _MAX_RESERVED_FRACTION_OF_DISK * disk_size)
     # Revocations get only half of the reserve, because a user could fill it by deactivating and activating an access
     # key indefinitely.
     return reserve / 2 if not event.code and event.standing.action.startswith(_REVOKING_ACTIONS) else reserve
@@ -69,8 +69,8 @@ class IdentityAuditTrail:
         self._lock = lock
         self._clock = clock
         self._log = log
-        self._trail = MultiProcessAuditTrail(log, ServiceSigner(key))
-        self.operator: Final = derive_operator_id(key.public)
+        self._trail = MultiProcessAuditTrail(log, OperatorKeySigner(key))
+        self.operator: Final = derive_operator_id(key.public_key)
 
     def record(self, *events: IdentityAuditEvent) -> None:
         """Write the events durably to the audit trail, and sign them.
@@ -106,14 +106,14 @@ class IdentityAuditTrail:
             return after
         return record_change_in_history(before, after, self.operator, self._clock.now())
 
-    def read_end(self) -> AuditTrailPosition | None:
+    def read_current_position(self) -> AuditTrailPosition | None:
         """Return the position of the last event in the audit trail; None if there are no events.
 
         This method locks the trail and prepares it for writing. If that fails, the audit write error ``NotWrittenDown``
         is raised.
         """
         with self._lock_and_catch_up() as trail:
-            uses, digest = trail.end
+            uses, digest = trail.record_count_and_last_digest
             return AuditTrailPosition(self.operator, uses, digest) if uses else None
 
     @contextmanager
@@ -121,7 +121,7 @@ class IdentityAuditTrail:
         """Lock the audit trail, and advance to its end, because other processes may have appended records."""
         try:
             with _lock_directory(self._lock(), patient=True):
-                self._trail.catch_up()
+                self._trail.sync_with_other_processes()
                 yield self._trail
         except OperatorError as error:
             raise NotWrittenDown(str(error)) from None
@@ -138,7 +138,7 @@ def _lock_directory(disk: LockableDirectory, *, patient: bool) -> Iterator[None]
         disk.unlock()
 
 
-class ArchivableIdentityTrail(MultiProcessAuditTrail):
+class AuditTrailViewForArchiver(MultiProcessAuditTrail):
     """The archiver's view of the trail. It has its own file handles, because the writer runs on other threads."""
 
     def __init__(
@@ -149,7 +149,7 @@ class ArchivableIdentityTrail(MultiProcessAuditTrail):
         is_supported: Callable[[], bool],
     ) -> None:
         """``is_supported`` returns whether all archive readers support this trail. Until then, it appears empty."""
-        super().__init__(log, ServiceSigner(key))
+        super().__init__(log, OperatorKeySigner(key))
         self._lock = lock
         self._is_supported = is_supported
 
@@ -163,14 +163,14 @@ class ArchivableIdentityTrail(MultiProcessAuditTrail):
         usage = super().get_disk_usage()
         return usage if self._is_supported() else usage._replace(oldest=0)
 
-    def rotate_file_if_older(self, moment: int) -> None:
+    def rotate_file_if_started_before(self, moment: int) -> None:
         """Finish the current audit file if its first record was written before the time ``moment``.
 
         Does nothing while a writer holds the lock. If the file cannot be written, the audit write error
         ``NotWrittenDown`` is raised.
         """
         with suppress(OperatorError), _lock_directory(self._lock(), patient=False):
-            super().rotate_file_if_older(moment)
+            super().rotate_file_if_started_before(moment)
 
 
 class AuditEventQueue:
@@ -210,10 +210,10 @@ class ChangeRecorder:
         self._trail = trail
         self._event = event
 
-    def finalize_version(self, before: IdentityStore, after: IdentityStore) -> IdentityStore:
+    def add_history_and_audit_position(self, before: IdentityStore, after: IdentityStore) -> IdentityStore:
         """Add the change history and the audit trail's current position to an identity store before it is written."""
         return set_audit_trail_position(
-            self._trail.add_to_history(before, after), self._trail.operator, self._trail.read_end()
+            self._trail.add_to_history(before, after), self._trail.operator, self._trail.read_current_position()
         )
 
     def record_merge(self, merge: PendingMerge) -> None:

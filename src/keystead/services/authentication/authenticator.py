@@ -9,13 +9,13 @@ import msgspec
 from msgspec.structs import replace
 
 from keystead.core.identities.last_used import LastUseTracker
-from keystead.core.keys.kmip import KMIP_VIA_SERVICE
+from keystead.core.keys.kmip import VIA_SERVICE_VALUE_FOR_KMIP
 from keystead.core.ports import Randomness
 from keystead.core.protocols.authentication import (
-    AuthenticatedVerdict,
     AuthenticationRequest,
-    DenialVerdict,
+    AuthenticationSuccess,
     KmipRequest,
+    RequestDenial,
 )
 from keystead.core.protocols.aws_json.kmip import KMIP_OPERATIONS
 from keystead.core.protocols.aws_json.model import OPERATIONS_WITH_DEFAULT_KEY, get_operation_name
@@ -23,9 +23,9 @@ from keystead.core.protocols.proof import (
     PROOF_LIFETIME_MS,
     VIA_SERVICE_CONDITION_KEY,
     AuthenticationProofIssuer,
-    SharedClaims,
-    decode_shared_claims,
-    encode_shared_claims,
+    CallerClaims,
+    decode_caller_claims,
+    encode_caller_claims,
 )
 from keystead.core.protocols.sigv4.authorization import ALGORITHM, Authorization, build_unrecognized_client_error
 from keystead.core.protocols.sigv4.canonical import derive_signing_key
@@ -45,14 +45,14 @@ from keystead.primitives.digest import Mac
 from keystead.services.authentication.credentials import CredentialReader
 from keystead.services.authentication.snapshot import AccessKeyHolder, Credential
 
-_MAX_CACHED_SCOPES: Final = 16
+_MAX_CACHED_SIGNING_KEYS: Final = 16
 """Limit for the signing keys cached per credential. Anyone who knows an access key id could add more scopes."""
 _MAX_CACHED_CLAIMS: Final = 1_024
 """Limit for the cache of encoded caller claims, which repeat across a client's requests."""
 _MAX_USER_AGENT_BYTES: Final = 512
 _MAX_CLOCK_SKEW_MS: Final = 300_000
 """How far the clock of the host that created a session may be ahead; the same as for request signatures."""
-UNAVAILABLE_VERDICT: Final = DenialVerdict(
+MODULES_UNREACHABLE_ERROR: Final = RequestDenial(
     "DependencyTimeoutException", "The system timed out while trying to fulfill the request."
 )
 """The response to every request while no security module of the request's region can be reached."""
@@ -134,7 +134,7 @@ class SignatureVerifier:
         cache = credential.signing_keys
         key = cache.get(scope)
         if key is None:
-            if len(cache) >= _MAX_CACHED_SCOPES:
+            if len(cache) >= _MAX_CACHED_SIGNING_KEYS:
                 cache.clear()
             secret = bytes(credential.secret.view)
             key = derive_signing_key(secret, authorization.date, authorization.region, authorization.service)
@@ -166,7 +166,7 @@ class Authenticator:
         audience: OperatorId,
         vouchers: Mapping[str, AuthenticationProofKey],
         now: int,
-    ) -> AuthenticatedVerdict | DenialVerdict:
+    ) -> AuthenticationSuccess | RequestDenial:
         """Verify a request's signature; return a denial, or a MAC that proves the caller's identity.
 
         ``audience`` is the id of the front end that sent the request. Security modules accept the proof only from that
@@ -176,16 +176,16 @@ class Authenticator:
         try:
             claim = parse_signed_request(request, self._templates, now)
             credential = self.signature_verifier.verify_request(claim, now)
-            shared_claims = _encode_shared_claims(
+            shared_claims = _build_encoded_caller_claims(
                 credential.holder, _collect_request_properties(claim, credential, request, audience, now)
             )
             if request.named_principals:
                 existing = self.credentials.find_existing_principals(request.named_principals)
-                shared_claims = encode_shared_claims(
-                    replace(decode_shared_claims(shared_claims), existing_principals=existing)
+                shared_claims = encode_caller_claims(
+                    replace(decode_caller_claims(shared_claims), existing_principals=existing)
                 )
         except ServiceError as error:
-            return DenialVerdict(error.code, error.message)
+            return RequestDenial(error.code, error.message)
         authorization = claim.template.authorization
         self.last_uses.record(
             credential.access_key_id, credential.session, authorization.service, authorization.region, now
@@ -193,7 +193,7 @@ class Authenticator:
         region = request.other_region or authorization.region
         voucher = vouchers.get(region)
         if voucher is None:
-            return UNAVAILABLE_VERDICT
+            return MODULES_UNREACHABLE_ERROR
         signature = b""
         if (
             credential.public and claim.target is not None
@@ -203,11 +203,11 @@ class Authenticator:
         proof = voucher.prover.issue_proof(
             shared_claims, request_id, claim.body_digest, now, now + PROOF_LIFETIME_MS, signature
         )
-        return AuthenticatedVerdict(proof, voucher.index, credential.holder.account, Region(region))
+        return AuthenticationSuccess(proof, voucher.index, credential.holder.account, Region(region))
 
     def authenticate_kmip_client(
         self, request: KmipRequest, audience: OperatorId, vouchers: Mapping[str, AuthenticationProofKey], now: int
-    ) -> AuthenticatedVerdict | DenialVerdict:
+    ) -> AuthenticationSuccess | RequestDenial:
         """Authenticate a KMIP request by its client certificate; return a denial, or a proof of the user's identity.
 
         The proof is for the security modules. ``audience`` is the id of the KMIP service that sent the request. Only
@@ -216,13 +216,13 @@ class Authenticator:
         user's KMIP objects.
         """
         if request.action not in KMIP_OPERATIONS:
-            return DenialVerdict("UnknownOperationException", None)
+            return RequestDenial("UnknownOperationException", None)
         holder = self.credentials.find_certificate_holder(request.fingerprint, now)
         if holder is None:
-            return DenialVerdict("UnrecognizedClientException", "The certificate is not registered, or has expired.")
+            return RequestDenial("UnrecognizedClientException", "The certificate is not registered, or has expired.")
         voucher = vouchers.get(request.region)
         if voucher is None:
-            return UNAVAILABLE_VERDICT
+            return MODULES_UNREACHABLE_ERROR
         context = AuthenticatedRequestProperties(
             region=request.region,
             target=request.action.encode(),
@@ -232,11 +232,11 @@ class Authenticator:
             agent=None,
             mfa_age_seconds=None,
             other_region="",
-            via_service=KMIP_VIA_SERVICE,
+            via_service=VIA_SERVICE_VALUE_FOR_KMIP,
         )
-        claims, request_id = _encode_shared_claims(holder, context), self._request_ids.generate()
+        claims, request_id = _build_encoded_caller_claims(holder, context), self._request_ids.generate()
         proof = voucher.prover.issue_proof(claims, request_id, request.body_digest, now, now + PROOF_LIFETIME_MS)
-        return AuthenticatedVerdict(proof, voucher.index, holder.account, Region(request.region))
+        return AuthenticationSuccess(proof, voucher.index, holder.account, Region(request.region))
 
 
 def _collect_request_properties(
@@ -266,7 +266,7 @@ def build_connection_conditions(source: str, agent: bytes | None, *, secure: boo
 
 
 @lru_cache(_MAX_CACHED_CLAIMS)
-def _encode_shared_claims(holder: AccessKeyHolder, proof_context: AuthenticatedRequestProperties) -> bytes:
+def _build_encoded_caller_claims(holder: AccessKeyHolder, proof_context: AuthenticatedRequestProperties) -> bytes:
     """Encode the facts about a caller and its connection that repeat across requests, for the security modules."""
     action = (
         STS_SIGNING_NAME if proof_context.target is None else get_operation_name(proof_context.target.decode("latin-1"))
@@ -281,8 +281,8 @@ def _encode_shared_claims(holder: AccessKeyHolder, proof_context: AuthenticatedR
         context["aws:multifactorauthage"] = str(proof_context.mfa_age_seconds)
     if proof_context.via_service:
         context[VIA_SERVICE_CONDITION_KEY] = proof_context.via_service
-    return encode_shared_claims(
-        SharedClaims(
+    return encode_caller_claims(
+        CallerClaims(
             principal=holder.principal,
             account=holder.account,
             region=proof_context.region,

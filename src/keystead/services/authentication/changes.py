@@ -10,10 +10,10 @@ from keystead.core.ports import LockableDirectory, Randomness
 from keystead.errors import ConflictError
 from keystead.persistence.engine import open_database_context
 from keystead.persistence.sealed_file import MAX_GENERATION, SealedFile
-from keystead.persistence.shared_store import IDENTITY_STORE_NAME, SharedStore, fetch_sealed_store
+from keystead.persistence.shared_store import IDENTITY_STORE_NAME, EncryptedFileSynchronizer, fetch_sealed_store
 from keystead.services.authentication.audit_trail import ChangeRecorder
 from keystead.services.authentication.credentials import CredentialStore, SnapshotCache
-from keystead.services.authentication.reconciling import StoreReconciler
+from keystead.services.authentication.reconciling import IdentityStoreReconciler
 
 _CONFLICT_ERROR_CODE: Final = "ConcurrentModification"
 """The error code in the audit trail for a change that lost the race against another host's."""
@@ -42,10 +42,14 @@ def lock_for_change(
     try:
         credentials = CredentialStore(disk, randomness, cache)
         if database:
-            asyncio.run(_synchronize(database, StoreReconciler(credentials, recorder.record_merge)))
+            asyncio.run(
+                _synchronize_store_with_database(database, IdentityStoreReconciler(credentials, recorder.record_merge))
+            )
             credentials.refresh()
         _install_change_hooks(
-            credentials, recorder, partial(_publish, database, credentials.file) if database else _skip_publishing
+            credentials,
+            recorder,
+            partial(_write_store_to_database, database, credentials.file) if database else _skip_writing_to_database,
         )
         credentials.file.destroy_old_key()
         yield credentials
@@ -54,7 +58,7 @@ def lock_for_change(
 
 
 @contextmanager
-def lock_for_restoring_old_version(
+def lock_identity_store_for_rollback(
     disk: LockableDirectory, randomness: Randomness, database: str, recorder: ChangeRecorder
 ) -> Iterator[tuple[CredentialStore, int]]:
     """Lock the identity store so that an older version can be restored, without synchronizing it first.
@@ -69,7 +73,11 @@ def lock_for_restoring_old_version(
         shared_generation = 0
         if database:
             shared_generation = asyncio.run(_read_store_version_from_database(database, credentials.file))
-        publish = partial(_publish, database, credentials.file, force=True) if database else _skip_publishing
+        publish = (
+            partial(_write_store_to_database, database, credentials.file, force=True)
+            if database
+            else _skip_writing_to_database
+        )
         _install_change_hooks(credentials, recorder, publish)
         yield credentials, shared_generation
     finally:
@@ -82,18 +90,20 @@ def _install_change_hooks(
     """Arrange for each change to be audited and published before it is stored."""
 
     def audit_and_publish(sealed: bytes, generation: int) -> None:
-        recorder.record(credentials.current, credentials.open_sealed(sealed), sealed, generation)
+        recorder.record(credentials.current, credentials.decrypt_identity_store(sealed), sealed, generation)
         try:
             publish(sealed, generation)
         except ConflictError:
             recorder.record_failure(_CONFLICT_ERROR_CODE)
             raise
 
-    credentials.set_before_write_hook(lambda stored: recorder.finalize_version(credentials.current, stored))
+    credentials.set_before_write_hook(
+        lambda stored: recorder.add_history_and_audit_position(credentials.current, stored)
+    )
     credentials.file.publish = audit_and_publish
 
 
-def _skip_publishing(_sealed: bytes, _generation: int) -> None:
+def _skip_writing_to_database(_sealed: bytes, _generation: int) -> None:
     """Do nothing, because this host does not share its identity store."""
 
 
@@ -104,14 +114,18 @@ async def _read_store_version_from_database(url: str, file: SealedFile) -> int:
     return claimed if claimed < MAX_GENERATION // 2 else 0
 
 
-async def _synchronize(url: str, reconciler: StoreReconciler) -> None:
+async def _synchronize_store_with_database(url: str, reconciler: IdentityStoreReconciler) -> None:
     async with open_database_context(url) as database:
         await reconciler.connect(database).synchronize()
 
 
-def _publish(url: str, file: SealedFile, sealed: bytes, generation: int, *, force: bool = False) -> None:
+def _write_store_to_database(
+    url: str, file: SealedFile, sealed: bytes, generation: int, *, force: bool = False
+) -> None:
     async def publish() -> None:
         async with open_database_context(url) as database:
-            await SharedStore(database, IDENTITY_STORE_NAME, file).publish(sealed, generation, force=force)
+            await EncryptedFileSynchronizer(database, IDENTITY_STORE_NAME, file).publish(
+                sealed, generation, force=force
+            )
 
     asyncio.run(publish())

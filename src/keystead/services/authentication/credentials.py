@@ -14,7 +14,7 @@ from keystead.core.identities.session import StsSession
 from keystead.core.identities.store import (
     IdentityStore,
     SealingKeyPurpose,
-    ServicesWithSealingKeys,
+    TrustedAuthenticationServices,
     needs_new_session_key,
 )
 from keystead.core.identities.store_index import StoreIndex
@@ -29,7 +29,7 @@ from keystead.services.authentication.snapshot import AccessKeyHolder, Credentia
 from keystead.services.authentication.store_codec import StoreCodec
 from keystead.services.authentication.store_file import IdentityStoreFile
 
-MAX_CACHE_MISS_FILE_READS: Final = 32
+MAX_RELOADS_BETWEEN_REFRESHES: Final = 32
 """Limit for file reads caused by unknown credentials between two refreshes, so that bogus requests stay cheap."""
 
 
@@ -101,8 +101,8 @@ class CredentialStore(CredentialReader):
         self._read_file_stamp = read_file_stamp
         self._loaded_stamp = None if read_file_stamp is None else read_file_stamp()
         self._loading = threading.Lock()
-        self._extra_reads = MAX_CACHE_MISS_FILE_READS
-        self._snapshot = self._open_snapshot(self.file.read_sealed())
+        self._extra_reads = MAX_RELOADS_BETWEEN_REFRESHES
+        self._snapshot = self._open_snapshot(self.file.read_ciphertext())
         self.has_missed_change = False
 
     @property
@@ -122,12 +122,12 @@ class CredentialStore(CredentialReader):
         return self._snapshot.index
 
     @property
-    def store_without_secrets(self) -> IdentityStore:
+    def contents_without_secrets(self) -> IdentityStore:
         """The loaded version of the store, without secret access keys."""
         return self._snapshot.index.stored
 
     @property
-    def store_without_identities(self) -> IdentityStore:
+    def contents_without_identities(self) -> IdentityStore:
         """The loaded store without its users and roles: encryption keys, identity providers and the other fields."""
         return self._snapshot.without_identities
 
@@ -136,14 +136,14 @@ class CredentialStore(CredentialReader):
         """Whether the store has the newer format, which contains its encryption keys and lists who has them."""
         return self.file.uses_key_id_format(self._snapshot.sealed)
 
-    def open_sealed(self, sealed: bytes, key: Secret | None = None) -> IdentityStore:
+    def decrypt_identity_store(self, sealed: bytes, key: Secret | None = None) -> IdentityStore:
         """Decrypt and decode an encrypted identity store; raises FormatError, SealError.
 
         By default, this host's own key is used. Pass ``key`` to decrypt with a key that another host has sent.
         """
         if key is None:
             return self._open_snapshot(sealed).stored
-        return self._cache.add(sealed, self._store_file.open_sealed(sealed, key)).stored
+        return self._cache.add(sealed, self._store_file.decrypt_identity_store(sealed, key)).stored
 
     def seal(self, stored: IdentityStore, generation: int, new_key: Secret | None) -> bytes:
         """Encrypt an identity store under the current key or a new one, without writing it to disk."""
@@ -156,9 +156,9 @@ class CredentialStore(CredentialReader):
         """
         self._store_file.finalize = finalize
 
-    def read_key_holders(self, sealed: bytes) -> ServicesWithSealingKeys | None:
+    def read_trusted_services(self, sealed: bytes) -> TrustedAuthenticationServices | None:
         """Return the services that an encrypted store lists as having its keys; None if its format has no such list."""
-        return self.open_sealed(sealed).holders if self.file.uses_key_id_format(sealed) else None
+        return self.decrypt_identity_store(sealed).holders if self.file.uses_key_id_format(sealed) else None
 
     @property
     def file(self) -> SealedFile:
@@ -171,7 +171,7 @@ class CredentialStore(CredentialReader):
         Raises SealError or FormatError if the file was tampered with. In that case, the previously loaded version stays
         in use.
         """
-        self._extra_reads = MAX_CACHE_MISS_FILE_READS
+        self._extra_reads = MAX_RELOADS_BETWEEN_REFRESHES
         return self._load_if_changed()
 
     async def load_newest(self) -> None:
@@ -185,11 +185,11 @@ class CredentialStore(CredentialReader):
 
     def replace_identities(self, identities: Identities) -> None:
         """Store these identities durably. The caller must hold the directory's lock."""
-        self.store(replace(self.current, identities=identities))
+        self.save_new_version(replace(self.current, identities=identities))
 
-    def store(self, stored: IdentityStore) -> None:
+    def save_new_version(self, stored: IdentityStore) -> None:
         """Write a new version of the store durably. The caller must hold the directory's lock."""
-        self._store_file.store(stored)
+        self._store_file.save_new_version(stored)
         self._load_if_changed()
 
     def replace_keys(self, purposes: Iterable[SealingKeyPurpose], now: int, *, revoke_sessions: bool = False) -> None:
@@ -201,7 +201,7 @@ class CredentialStore(CredentialReader):
         self._store_file.replace_keys(self.current, purposes, now, revoke_sessions=revoke_sessions)
         self._load_if_changed()
 
-    def store_key_metadata(self, keys: IdentityStore, now: int, *, replace_all: bool) -> None:
+    def save_all_except_identities(self, keys: IdentityStore, now: int, *, replace_all: bool) -> None:
         """Save a new version of the identity store that keeps the current identities.
 
         All other fields are taken from the argument ``keys``. If ``replace_all`` is set, all encryption keys are
@@ -213,7 +213,7 @@ class CredentialStore(CredentialReader):
         elif needs_new_session_key(stored, now):
             self._store_file.rotate_session_key(stored, now)
         else:
-            self._store_file.store(stored)
+            self._store_file.save_new_version(stored)
         self._load_if_changed()
 
     def revoke_sessions(self, name: str, before: int, now: int) -> None:
@@ -222,7 +222,7 @@ class CredentialStore(CredentialReader):
         The caller must hold the directory's lock, and ``has_rotatable_keys`` must be true.
         """
         stored = self.current
-        self.store(replace(stored, ended=add_revocation(stored.ended, name, before, now)))
+        self.save_new_version(replace(stored, ended=add_revocation(stored.ended, name, before, now)))
 
     def restore_old_version(self, older: IdentityStore, after: int, now: int) -> None:
         """Durably restore the identities and policies of an older version of the identity store.
@@ -267,7 +267,7 @@ class CredentialStore(CredentialReader):
         """Return the client certificates that are valid now, in DER and sorted."""
         return tuple(sorted([entry.der for _, entry in self._snapshot.certificates.values() if now < entry.expires]))
 
-    def find_earliest_expiries(self) -> dict[str, int]:
+    def get_certificate_expiry_by_user(self) -> dict[str, int]:
         """Return when the first certificate of each KMIP client expires or has expired, by the user's ARN."""
         users = [user for user, _ in self._snapshot.certificates.values()]
         return {user.arn: min(entry.expires for entry in user.certificates) for user in users}
@@ -292,7 +292,7 @@ class CredentialStore(CredentialReader):
 
     def create_session_token(self, session: StsSession) -> str:
         """Encrypt a session into its session token. The service itself stores nothing about a session."""
-        return seal_session(session, self.store_without_identities.session_keys, self._randomness)
+        return seal_session(session, self.contents_without_identities.session_keys, self._randomness)
 
     def _check_for_change(self, searched: CredentialSnapshot) -> bool:
         """Return whether the identity store has changed on disk.
@@ -312,9 +312,9 @@ class CredentialStore(CredentialReader):
         with self._loading:
             stamp = None if self._read_file_stamp is None else self._read_file_stamp()
             try:
-                if self.file.sealed == self._snapshot.sealed:
+                if self.file.ciphertext == self._snapshot.sealed:
                     return False
-                self._snapshot = self._open_snapshot(self.file.read_sealed())
+                self._snapshot = self._open_snapshot(self.file.read_ciphertext())
                 return True
             finally:
                 # Also after a failure, or every failed lookup would wait for another attempt to load the same file.
@@ -323,4 +323,4 @@ class CredentialStore(CredentialReader):
     def _open_snapshot(self, sealed: bytes | None) -> CredentialSnapshot:
         if sealed is None:
             return CredentialSnapshot(None, self._store_file.create_empty())
-        return self._cache.find(sealed) or self._cache.add(sealed, self._store_file.open_sealed(sealed))
+        return self._cache.find(sealed) or self._cache.add(sealed, self._store_file.decrypt_identity_store(sealed))

@@ -7,13 +7,13 @@ from collections.abc import Callable, Collection
 from typing import Protocol
 
 from keystead.core.domain.state import DomainState, Permission
-from keystead.core.identities.store import SEALING_KEYS_CODEC, IdentityStore, ServicesWithSealingKeys
+from keystead.core.identities.store import SEALING_KEYS_CODEC, IdentityStore, TrustedAuthenticationServices
 from keystead.core.protocols import authentication
 from keystead.errors import NotPermitted, UnknownOperator
 from keystead.identifiers import OperatorId
 from keystead.persistence.sealed_file import SealedFile, compute_fingerprint, derive_key_id
-from keystead.primitives.hpke import seal_to
-from keystead.primitives.labels import Label
+from keystead.primitives.hpke import encrypt_to_public_key
+from keystead.primitives.labels import DomainSeparationLabel
 from keystead.primitives.openssh import OperatorKey
 from keystead.primitives.signatures import verify_ed25519
 
@@ -26,10 +26,10 @@ class LocalIdentityStore(Protocol):
         """The encrypted file of the identity store."""
 
     @property
-    def store_without_identities(self) -> IdentityStore:
+    def contents_without_identities(self) -> IdentityStore:
         """The contents of the identity store other than users and roles, such as its encryption keys."""
 
-    def read_key_holders(self, sealed: bytes) -> ServicesWithSealingKeys | None:
+    def read_trusted_services(self, sealed: bytes) -> TrustedAuthenticationServices | None:
         """Return the services that an encrypted store lists as having its keys; None if its format has no such list."""
 
 
@@ -62,12 +62,14 @@ class IdentityStorePeerHandler:
         Raises SessionError, SignatureError, or NotPermitted once the store has a newer format.
         """
         signed = challenge + request.recipient
-        self._authenticate_peer(request.operator, Label.REGISTER_KEY_REQUEST, signed, request.signature)
+        self._authenticate_peer(request.operator, DomainSeparationLabel.REGISTER_KEY_REQUEST, signed, request.signature)
         file = self._store.file
-        if file.uses_key_id_format(file.sealed):
+        if file.uses_key_id_format(file.ciphertext):
             raise NotPermitted("the identity store has a format that version 0.2 cannot read")
         key = file.key
-        return authentication.IdentityStoreKeyResponse(seal_to(request.recipient, Label.REGISTER_KEY.value, key.view))
+        return authentication.IdentityStoreKeyResponse(
+            encrypt_to_public_key(request.recipient, DomainSeparationLabel.REGISTER_KEY.value, key.view)
+        )
 
     def respond_with_store(
         self, request: authentication.IdentityStoreUpdateRequest, challenge: bytes
@@ -81,19 +83,23 @@ class IdentityStorePeerHandler:
         This method reads the whole file, so call it on a worker thread.
         """
         signed = request.encode_signed_content(challenge)
-        self._authenticate_peer(request.operator, Label.NEWEST_REGISTER_REQUEST, signed, request.signature)
-        sealed, current = self._store.file.read_sealed_and_key()
+        self._authenticate_peer(
+            request.operator, DomainSeparationLabel.NEWEST_REGISTER_REQUEST, signed, request.signature
+        )
+        sealed, current = self._store.file.read_ciphertext_and_key()
         sealed_store = key = b""
         if sealed is not None and self._is_store_needed(sealed, request):
             sealed_store = sealed
             if derive_key_id(current) != request.key_id:
-                self._require_authorized_for_store_key(request.operator, sealed)
-                key = seal_to(request.recipient, Label.REGISTER_KEY.value, current.view)
+                self._require_trusted_requester(request.operator, sealed)
+                key = encrypt_to_public_key(request.recipient, DomainSeparationLabel.REGISTER_KEY.value, current.view)
         unsigned = authentication.IdentityStoreResponse(self._operator, sealed_store, key)
-        signature = self._key.sign_ed25519(Label.NEWEST_REGISTER, unsigned.encode_signed_content(request.nonce))
+        signature = self._key.sign_ed25519(
+            DomainSeparationLabel.NEWEST_REGISTER, unsigned.encode_signed_content(request.nonce)
+        )
         return authentication.IdentityStoreResponse(self._operator, sealed_store, key, signature)
 
-    def respond_with_registry_keys(
+    def respond_to_key_store_service(
         self, request: authentication.KeyStoreRegistryKeysRequest, challenge: bytes
     ) -> authentication.KeyStoreRegistryKeysResponse:
         """Handle a key store service's request for the keys that encrypt its list of custom key stores.
@@ -103,35 +109,43 @@ class IdentityStorePeerHandler:
         if request.service not in self._key_stores:
             raise NotPermitted("the requester is not a key store service of this host")
         signed = challenge + request.recipient
-        verify_ed25519(request.service, Label.KEY_STORE_KEYS_REQUEST, signed, request.signature)
-        keys = self._store.store_without_identities.key_store_keys
+        verify_ed25519(request.service, DomainSeparationLabel.KEY_STORE_KEYS_REQUEST, signed, request.signature)
+        keys = self._store.contents_without_identities.key_store_keys
         sealed = (
-            seal_to(request.recipient, Label.KEY_STORE_KEYS.value, SEALING_KEYS_CODEC.encode(keys)) if keys else b""
+            encrypt_to_public_key(
+                request.recipient, DomainSeparationLabel.KEY_STORE_KEYS.value, SEALING_KEYS_CODEC.encode(keys)
+            )
+            if keys
+            else b""
         )
         unsigned = authentication.KeyStoreRegistryKeysResponse(self._operator, sealed)
-        signature = self._key.sign_ed25519(Label.KEY_STORE_KEYS, unsigned.encode_signed_content(request.recipient))
+        signature = self._key.sign_ed25519(
+            DomainSeparationLabel.KEY_STORE_KEYS, unsigned.encode_signed_content(request.recipient)
+        )
         return authentication.KeyStoreRegistryKeysResponse(self._operator, sealed, signature)
 
     def _is_store_needed(self, sealed: bytes, request: authentication.IdentityStoreUpdateRequest) -> bool:
-        if isinstance(request, authentication.DivergedIdentityStoreRequest):
+        if isinstance(request, authentication.IdentityStoreSyncRequest):
             return compute_fingerprint(sealed) != request.fingerprint
         return self._store.file.parse_generation(sealed) > request.generation
 
-    def _authenticate_peer(self, requester: OperatorId, label: Label, signed: bytes, signature: bytes) -> None:
+    def _authenticate_peer(
+        self, requester: OperatorId, label: DomainSeparationLabel, signed: bytes, signature: bytes
+    ) -> None:
         operator = self._state().find_operator(requester)
         if operator is None:
             raise UnknownOperator("the requester's signing key is not registered in the domain")
         if Permission.VOUCH not in operator.permissions:
             raise NotPermitted("the requester is not an authentication service")
-        verify_ed25519(operator.public.ed25519, label, signed, signature)
+        verify_ed25519(operator.public_key.ed25519, label, signed, signature)
 
-    def _require_authorized_for_store_key(self, requester: OperatorId, sealed: bytes) -> None:
+    def _require_trusted_requester(self, requester: OperatorId, sealed: bytes) -> None:
         """Raise NotPermitted unless the identity store lists the requester among the services that may have its key.
 
         A service can be missing from the list because it is new, or because another host already knows that it was
         removed from the domain.
         """
-        holders = self._store.read_key_holders(sealed)
+        holders = self._store.read_trusted_services(sealed)
         if holders is not None and requester not in holders.operators:
             raise NotPermitted(
                 "the requester is not allowed to receive the identity store's key: if its host is new, retry shortly"

@@ -32,8 +32,8 @@ from keystead.core.identities.operations.web_identity import ASSUME_ROLE_WITH_WE
 from keystead.core.identities.request_quotas import (
     AUDITED_DENIALS_QUOTA,
     USER_SESSIONS_QUOTA,
-    QuotaCharge,
     RequestLimiter,
+    RequestQuotaMeter,
 )
 from keystead.core.identities.session import StsSession, format_iso_time
 from keystead.core.identities.size_quotas import check_size_quota
@@ -50,8 +50,8 @@ from keystead.core.ports import Randomness
 from keystead.core.protocols.authentication import AuthenticationRequest, IdentityRequest, IdentityResponse
 from keystead.core.protocols.aws_json.model import Shape
 from keystead.core.protocols.aws_query import decoding, rendering
-from keystead.core.protocols.proof import SharedClaims
-from keystead.core.protocols.sigv4.canonical import parse_header_layout
+from keystead.core.protocols.proof import CallerClaims
+from keystead.core.protocols.sigv4.canonical import index_header_names
 from keystead.core.protocols.sigv4.verification import RequestTemplateCache, UnverifiedRequest, parse_signed_request
 from keystead.core.request_ids import RequestIdGenerator, format_request_id
 from keystead.errors import (
@@ -81,7 +81,7 @@ _JAVA_SDK_GLOBAL_REGION: Final = Region("aws-global")
 """The region for which the AWS SDK for Java signs requests to global services."""
 _ACCESS_DENIED_CODE: Final = "AccessDenied"
 _MAX_CACHED_POLICIES: Final = 1_024
-_NO_CONDITION_VALUES: Final[Mapping[str, ConditionValue]] = MappingProxyType({})
+_EMPTY_CONDITION_CONTEXT: Final[Mapping[str, ConditionValue]] = MappingProxyType({})
 _MAX_AUDITED_ARN_CHARACTERS: Final = 200
 """The ARN in a denied request is truncated in the audit trail, because the caller can choose it freely."""
 _TARGET_HEADER: Final = "x-amz-target"
@@ -148,10 +148,10 @@ class IdentityRequestHandler:
             service = form.service
             _reject_query_string_and_target_header(request, form)
             await self._credentials.load_newest()
-            quota_charge = QuotaCharge(self._limiter)
-            result = await self._run_with_key_refresh(form, request.signed, request_id, now, quota_charge)
+            quota_charge = RequestQuotaMeter(self._limiter)
+            result = await self._run_operation_refreshing_jwks(form, request.signed, request_id, now, quota_charge)
             body = rendering.render_response(service, form.action, self._render_result(result), text_id)
-            quota_charge.charge_response(len(body))
+            quota_charge.count_response_bytes(len(body))
             self.verdict_counts[AUTHENTIC_VERDICT] += 1
             return IdentityResponse(request.number, HTTPStatus.OK.value, request_id, body)
         except ServiceError as error:
@@ -168,13 +168,13 @@ class IdentityRequestHandler:
         body = rendering.render_error(service, name, message, text_id)
         return IdentityResponse(request.number, rendering.get_error_status(name), request_id, body)
 
-    async def _run_with_key_refresh(
+    async def _run_operation_refreshing_jwks(
         self,
         form: decoding.QueryForm,
         signed: AuthenticationRequest,
         request_id: bytes,
         now: int,
-        quota_charge: QuotaCharge,
+        quota_charge: RequestQuotaMeter,
     ) -> IamResult:
         """Run the operation, and retry once after fetching an identity provider's new keys; raises ServiceError."""
         try:
@@ -196,7 +196,7 @@ class IdentityRequestHandler:
         signed: AuthenticationRequest,
         request_id: bytes,
         now: int,
-        quota_charge: QuotaCharge,
+        quota_charge: RequestQuotaMeter,
     ) -> IamResult:
         """Authenticate the caller and run the operation; raises ServiceError.
 
@@ -213,7 +213,7 @@ class IdentityRequestHandler:
         request_context = build_context(self._credentials, self._verifier)
         event = IdentityAuditEvent(
             request_id,
-            _build_audit_claims(f"{form.service}:{form.action}", request_context, self._trail.operator),
+            _describe_caller_for_audit(f"{form.service}:{form.action}", request_context, self._trail.operator),
             last_resource,
         )
         self._admit(operation, request_context, quota_charge)
@@ -233,25 +233,27 @@ class IdentityRequestHandler:
             if request_context.caller is not None and (
                 operation.mutates or code == _ACCESS_DENIED_CODE
             ):  # anonymous ones could fill a disk
-                await self._audit_failure(replace(event, code=code), request_context.caller)
+                await self._record_failed_request(replace(event, code=code), request_context.caller)
             raise
         if result.session is not None:
             if operation is GET_SESSION_TOKEN:
                 self._limiter.admit(USER_SESSIONS_QUOTA, result.session.unique_id)
             # Unsigned requests are charged to the role's account only on success, or anyone could use up its quota.
-            quota_charge.admit(operation.service, result.session.arn.split(":")[4], mutates=False, is_root=False)
+            quota_charge.count_request(
+                operation.service, result.session.arn.split(":")[4], mutates=False, is_root=False
+            )
             await self._trail.record(_build_session_event(event, result.session, result.events))
         return result
 
     def _admit(
-        self, operation: IdentityOperation, request_context: IamRequestContext, quota_charge: QuotaCharge
+        self, operation: IdentityOperation, request_context: IamRequestContext, quota_charge: RequestQuotaMeter
     ) -> None:
         """Charge a signed request to its quota, and record its credential's last use; raises ServiceError."""
         caller = request_context.caller
         if caller is not None:
             region = str(caller.context["aws:requestedregion"])
             self._last_uses.record(caller.access_key_id, caller.session, operation.service, region, request_context.now)
-            quota_charge.admit(
+            quota_charge.count_request(
                 operation.service,
                 caller.account,
                 mutates=operation.mutates,
@@ -259,7 +261,7 @@ class IdentityRequestHandler:
                 store_bytes=sum(request_context.index.account_bytes.values()) if operation.mutates else 0,
             )
 
-    async def _audit_failure(self, event: IdentityAuditEvent, caller: Caller) -> None:
+    async def _record_failed_request(self, event: IdentityAuditEvent, caller: Caller) -> None:
         """Write a denied or failed request to the audit trail.
 
         A caller never learns that a request was denied unless the denial is in the audit trail. So if the write fails,
@@ -303,9 +305,9 @@ class IdentityRequestHandler:
                         request_context.index,
                         request_context.store,
                         result.updated_store,
-                        request_context.signed_caller.account,
+                        request_context.authenticated_caller.account,
                     )
-                    locked.store(result.updated_store)
+                    locked.save_new_version(result.updated_store)
                 return result
 
         async with self._change_lock:
@@ -354,7 +356,7 @@ class IdentityRequestHandler:
         def authorize(
             action: str,
             resource: str,
-            context: Mapping[str, ConditionValue] = _NO_CONDITION_VALUES,
+            context: Mapping[str, ConditionValue] = _EMPTY_CONDITION_CONTEXT,
             policy: CompiledPolicy | None = None,
             federated_principal: Principal | None = None,
         ) -> None:
@@ -402,7 +404,7 @@ def _reject_query_string_and_target_header(request: IdentityRequest, form: decod
     signed = request.signed
     if signed.query and (request.body or form.action != ASSUME_ROLE_WITH_WEB_IDENTITY.name):
         raise decoding.build_validation_error("Send parameters in the request body, not in the query string.")
-    if _TARGET_HEADER in parse_header_layout(signed.names).indexes:
+    if _TARGET_HEADER in index_header_names(signed.names).indexes:
         raise ServiceError("InvalidAction", "STS and IAM requests must not have an X-Amz-Target header.")
 
 
@@ -483,18 +485,18 @@ def _build_evaluation_request(
 
 def _build_condition_values(signed: AuthenticationRequest, now: int) -> dict[str, ConditionValue]:
     """Return the condition keys that derive from the connection and the time; raises ServiceError."""
-    headers = parse_header_layout(signed.names)
+    headers = index_header_names(signed.names)
     agent = headers.extract((*headers.merge_repeated(signed.values), None))[_USER_AGENT_INDEX]
     return {**build_connection_conditions(signed.source, agent, secure=signed.secure), **get_time_conditions(now)}
 
 
-def _build_audit_claims(action: str, request_context: IamRequestContext, service: OperatorId) -> SharedClaims:
+def _describe_caller_for_audit(action: str, request_context: IamRequestContext, service: OperatorId) -> CallerClaims:
     """Return the caller, source and action for the audit trail. An unsigned request's caller is added later."""
     caller = request_context.caller
     if caller is None:
-        return SharedClaims("", "", "", action, service, _select_string_values(request_context.condition_values))
+        return CallerClaims("", "", "", action, service, _select_string_values(request_context.condition_values))
     region = str(caller.context["aws:requestedregion"])
-    return SharedClaims(
+    return CallerClaims(
         caller.principal,
         caller.account,
         region,

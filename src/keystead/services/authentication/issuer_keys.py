@@ -23,7 +23,7 @@ RETRY_INTERVAL_SECONDS: Final = 5.0
 """The interval after a failed fetch, and for an issuer that has no keys yet, such as one just registered again."""
 MIN_ON_DEMAND_INTERVAL_SECONDS: Final = 10.0
 """Tokens trigger at most one fetch in this time, because anyone can send tokens with unknown keys."""
-MAX_WAITING_REQUESTS: Final = 16
+MAX_REQUESTS_AWAITING_DOWNLOAD: Final = 16
 """Limit for requests that wait for a fetch, so that unauthenticated callers cannot block other requests."""
 _POLL_INTERVAL_SECONDS: Final = 1.0
 
@@ -60,7 +60,7 @@ class IssuerKeyRefresher:
         """The failure or the skipped keys of the latest finished attempt, by URL."""
         self._waiting = 0
 
-    def list_samples(self) -> Iterator[Sample]:
+    def list_download_problems(self) -> Iterator[Sample]:
         """Yield a metric sample for each issuer whose latest key download failed, and for the unusable keys found.
 
         The samples go into the monitoring report.
@@ -75,7 +75,7 @@ class IssuerKeyRefresher:
         """
         if url not in self._index_fetched_keys():
             return False
-        if self._waiting >= MAX_WAITING_REQUESTS:
+        if self._waiting >= MAX_REQUESTS_AWAITING_DOWNLOAD:
             raise PeerUnavailable("too many requests are waiting for an identity provider's keys")
         self._waiting += 1
         try:
@@ -122,7 +122,9 @@ class IssuerKeyRefresher:
         skipped: list[str] = []
 
         def report_failure(reason: str) -> None:
-            self._outcomes[url] = [fetch_report.build_sample(fetch_report.FETCH_FAILURE_SAMPLE_NAME, url, reason)]
+            self._outcomes[url] = [
+                fetch_report.build_issuer_status_metric(fetch_report.DOWNLOAD_FAILED_METRIC_NAME, url, reason)
+            ]
             self._report(f"{url}: {reason}")
 
         try:
@@ -131,7 +133,7 @@ class IssuerKeyRefresher:
                 if self._index_fetched_keys().get(url, keys) != keys:
                     await self._store(url, keys)
                 attempt.has_failed = False
-                self._outcomes[url] = fetch_report.build_skipped_key_samples(url, skipped)
+                self._outcomes[url] = fetch_report.build_metrics_for_unusable_keys(url, skipped)
         finally:
             attempt.finished.set()
         return attempt

@@ -27,7 +27,7 @@ class PeerClients:
         self._client = client
         self._clients: dict[str, IdentityStoreClient] = {}
 
-    def get_current_clients(self) -> Mapping[str, IdentityStoreClient]:
+    def get_clients_for_configured_peers(self) -> Mapping[str, IdentityStoreClient]:
         """Return a client for each configured peer, by address, and close the others; raises OperatorError."""
         addresses = self._addresses()
         for removed in self._clients.keys() - set(addresses):
@@ -51,14 +51,14 @@ async def obtain_identity_store(
     The first host has no peers, and returns at once to create both itself.
     """
     while not has_identity_store(disk):
-        clients = peers.get_current_clients()
+        clients = peers.get_clients_for_configured_peers()
         if not clients:
             return
         with suppress(Refusal, OSError):
             domain.refresh()
         for address, client in clients.items():
             try:
-                received = await client.fetch_newer(0, b"")
+                received = await client.fetch_identity_store_if_newer(0, b"")
                 if received is None or received.key is None:
                     raise PeerUnavailable("no host has shared its identity store yet")
                 open_store(

@@ -10,19 +10,19 @@ from contextlib import AsyncExitStack
 from typing import Final
 
 from keystead.core.identities.last_used import (
-    LAST_USED_FORMAT_LEVEL,
+    MIN_FORMAT_LEVEL_FOR_USAGE_TIMES,
     LastUses,
     LastUseTracker,
-    decode_last_uses,
-    encode_last_uses,
-    merge_last_uses,
+    decode_last_used_times,
+    encode_last_used_times,
+    merge_last_used_times,
 )
 from keystead.core.identities.principals import Identities
 from keystead.core.ports import LockableDirectory
 from keystead.errors import FormatError, OperatorError, RepositoryError
 from keystead.persistence.database import Database
 from keystead.persistence.engine import open_database_context
-from keystead.persistence.shared_last_uses import read_last_used_times, replace_last_used_times
+from keystead.persistence.shared_last_uses import read_credential_usage_times, replace_credential_usage_times
 
 DIRECTORY_NAME: Final = "last-used"
 """A separate directory, so that its lock is independent of the identity store's."""
@@ -30,7 +30,7 @@ FILE_NAME: Final = "uses"
 SYNC_INTERVAL_SECONDS: Final = 10.0
 
 
-class LastUseStore:
+class LastUsedTimeSynchronizer:
     """Synchronizes one process's last-used times with the host's file and the database. Needs its own event loop."""
 
     def __init__(
@@ -64,9 +64,11 @@ class LastUseStore:
         The file is rewritten only if its content changes.
         """
         try:
-            if self._format_level() >= LAST_USED_FORMAT_LEVEL:
+            if self._format_level() >= MIN_FORMAT_LEVEL_FOR_USAGE_TIMES:
                 self._merge_into_tracker(
-                    await asyncio.to_thread(self._merge_file, dict(self._tracker.uses), self._list_tracked_ids())
+                    await asyncio.to_thread(
+                        self._merge_times_into_file, dict(self._tracker.uses), self._list_tracked_ids()
+                    )
                 )
         except (OSError, OperatorError) as error:
             self._report(f"cannot store the last uses of access keys: {error}")
@@ -78,34 +80,34 @@ class LastUseStore:
         repeats it.
         """
         try:
-            if self._format_level() < LAST_USED_FORMAT_LEVEL:
+            if self._format_level() < MIN_FORMAT_LEVEL_FOR_USAGE_TIMES:
                 return
-            generation, content = await read_last_used_times(database)
+            generation, content = await read_credential_usage_times(database)
             shared = self._decode(content, "the database")
             self._merge_into_tracker(shared)
             # Write only if this host has something that the database lacks. Entries that only the database has are no
             # reason to write: this host may not know a new access key yet.
             own = dict(self._tracker.uses)
             if not own.items() <= shared.items():
-                await replace_last_used_times(database, generation, encode_last_uses(own))
+                await replace_credential_usage_times(database, generation, encode_last_used_times(own))
         except (RepositoryError, OSError) as error:
             self._report(f"cannot share the last uses of access keys: {error}")
 
-    def _merge_file(self, own: LastUses, existing: Collection[str]) -> LastUses:
+    def _merge_times_into_file(self, own: LastUses, existing: Collection[str]) -> LastUses:
         disk = self._open_disk()  # a new handle, because the thread of a cancelled round may still hold the lock
         disk.lock(wait=True)
         try:
             stored = self._decode(disk.read(FILE_NAME), "the file")
-            merged = merge_last_uses(stored, own, existing)
+            merged = merge_last_used_times(stored, own, existing)
             if merged != stored:
-                disk.write(FILE_NAME, encode_last_uses(merged))
+                disk.write(FILE_NAME, encode_last_used_times(merged))
         finally:
             disk.unlock()
         return merged
 
     def _decode(self, content: bytes | None, source: str) -> LastUses:
         try:
-            return {} if content is None else decode_last_uses(content)
+            return {} if content is None else decode_last_used_times(content)
         except FormatError:
             self._report(f"the last uses of access keys in {source} are damaged, and will be replaced")
             return {}
@@ -113,7 +115,7 @@ class LastUseStore:
     def _merge_into_tracker(self, uses: LastUses) -> None:
         # Update the dictionary in place, because the thread that authenticates requests writes to it meanwhile.
         known = dict(self._tracker.uses)
-        merged = merge_last_uses(known, uses, self._list_tracked_ids())
+        merged = merge_last_used_times(known, uses, self._list_tracked_ids())
         for name in known.keys() - merged.keys():
             self._tracker.uses.pop(name, None)
         for name, use in merged.items():

@@ -4,12 +4,12 @@ from collections.abc import Callable
 from typing import NamedTuple
 
 from keystead.core.identities.key_merging import derive_merged_key
-from keystead.core.identities.merging import SyncAction, choose_reconciliation, merge_stores
+from keystead.core.identities.merging import StoreReconciliationAction, choose_reconciliation, merge_stores
 from keystead.core.identities.store import IdentityStore
 from keystead.errors import FormatError
 from keystead.persistence.database import Database
 from keystead.persistence.sealed_file import MAX_GENERATION, derive_key_id, has_key_id
-from keystead.persistence.shared_store import IDENTITY_STORE_NAME, SharedStore
+from keystead.persistence.shared_store import IDENTITY_STORE_NAME, EncryptedFileSynchronizer
 from keystead.primitives.secret import Secret
 from keystead.services.authentication.credentials import CredentialStore
 
@@ -24,7 +24,7 @@ class PendingMerge(NamedTuple):
     conflicts: tuple[str, ...]
 
 
-class StoreReconciler:
+class IdentityStoreReconciler:
     """Brings other hosts' changes into this host's identity store, whose directory the caller must lock."""
 
     def __init__(self, credentials: CredentialStore, announce_merge: Callable[[PendingMerge], None]) -> None:
@@ -32,12 +32,12 @@ class StoreReconciler:
         self._credentials = credentials
         self._announce_merge = announce_merge
 
-    def connect(self, database: Database, on_rollback: Callable[[], None] = lambda: None) -> SharedStore:
+    def connect(self, database: Database, on_rollback: Callable[[], None] = lambda: None) -> EncryptedFileSynchronizer:
         """Return an object that synchronizes the identity store with its row in the database.
 
         ``on_rollback`` is called if that row lacks this host's changes.
         """
-        return SharedStore(
+        return EncryptedFileSynchronizer(
             database, IDENTITY_STORE_NAME, self._credentials.file, on_rollback, self._reconcile_with_database
         )
 
@@ -53,10 +53,10 @@ class StoreReconciler:
 
     def _reconcile(self, sealed: bytes, given_key: Secret | None, *, prefers_other: bool) -> None:
         credentials, file = self._credentials, self._credentials.file
-        own_sealed, own_key = file.read_sealed_and_key()
-        other_key = given_key or file.get_key_for(sealed)
+        own_sealed, own_key = file.read_ciphertext_and_key()
+        other_key = given_key or file.get_decryption_key(sealed)
         # Nothing is written before this succeeds: a store that does not load would keep the service from starting.
-        other, own = credentials.open_sealed(sealed, other_key), credentials.current
+        other, own = credentials.decrypt_identity_store(sealed, other_key), credentials.current
         own_generation, other_generation = file.parse_generation(own_sealed), file.parse_generation(sealed)
         if other_generation + 1 >= MAX_GENERATION:
             raise FormatError(
@@ -65,22 +65,24 @@ class StoreReconciler:
             )
         has_same_key = derive_key_id(own_key) == derive_key_id(other_key)
         choice = choose_reconciliation(own, own_generation, other, other_generation)
-        if choice is SyncAction.EITHER and has_same_key:
-            choice = SyncAction.ADOPT if prefers_other else SyncAction.KEEP
-        if choice is SyncAction.ADOPT and (has_same_key or has_key_id(sealed)):
+        if choice is StoreReconciliationAction.EITHER and has_same_key:
+            choice = StoreReconciliationAction.ADOPT if prefers_other else StoreReconciliationAction.KEEP
+        if choice is StoreReconciliationAction.ADOPT and (has_same_key or has_key_id(sealed)):
             file.replace_from_peer(sealed, None if has_same_key else other_key)
-        elif choice is not SyncAction.KEEP:
+        elif choice is not StoreReconciliationAction.KEEP:
             new_key = None if has_same_key else _derive_file_key(own_key, other_key)
-            self._merge(own, other, max(own_generation, other_generation) + 1, new_key)
+            self._merge_and_save_stores(own, other, max(own_generation, other_generation) + 1, new_key)
         credentials.refresh()
 
-    def _merge(self, own: IdentityStore, other: IdentityStore, generation: int, new_key: Secret | None) -> None:
+    def _merge_and_save_stores(
+        self, own: IdentityStore, other: IdentityStore, generation: int, new_key: Secret | None
+    ) -> None:
         try:
             merged = merge_stores(own, other)
         except (ValueError, LookupError, TypeError) as error:
             raise FormatError(f"another host's identity store cannot be merged: {type(error).__name__}") from None
         sealed = self._credentials.seal(merged.stored, generation, new_key)
-        after = self._credentials.open_sealed(sealed, new_key)
+        after = self._credentials.decrypt_identity_store(sealed, new_key)
         self._announce_merge(PendingMerge(own, after, sealed, generation, merged.conflicts))
         # Unlike an ordinary change, a merge is stored on this host before it reaches the database: the revocations in
         # it must take effect even if the database is down.

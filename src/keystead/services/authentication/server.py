@@ -11,17 +11,17 @@ from typing import Final, Protocol
 from keystead.core.domain.state import DomainState, Permission
 from keystead.core.ports import Buffer, Channel, ChannelHandler, Clock, Randomness
 from keystead.core.protocols import authentication
-from keystead.core.protocols.authentication import DenialVerdict
+from keystead.core.protocols.authentication import RequestDenial
 from keystead.core.protocols.module_session.handshake import Session
-from keystead.core.protocols.proof import AuthenticationProofIssuer, derive_proof_key
+from keystead.core.protocols.proof import AuthenticationProofIssuer, derive_authentication_mac_key
 from keystead.errors import NotPermitted, Refusal, SessionError, UnknownOperator
 from keystead.identifiers import OperatorId, Region
-from keystead.primitives.labels import Label
+from keystead.primitives.labels import DomainSeparationLabel
 from keystead.primitives.secret import Secret
 from keystead.primitives.signatures import verify_ed25519
 from keystead.services.authentication.authenticator import (
     AUTHENTIC_VERDICT,
-    UNAVAILABLE_VERDICT,
+    MODULES_UNREACHABLE_ERROR,
     AuthenticationProofKey,
     Authenticator,
 )
@@ -33,7 +33,7 @@ _MAX_PENDING_REQUESTS: Final = 256
 """Limit for the unfinished requests on one connection."""
 
 
-class ModuleSession(Protocol):
+class SecurityModuleSessionProvider(Protocol):
     """Provides the current session with one region's security modules."""
 
     @property
@@ -41,10 +41,10 @@ class ModuleSession(Protocol):
         """The current session, if any."""
 
 
-class ModuleSessionProofKeySource:
+class CachingMacKeyProvider:
     """Derives the key for proving requests to each region's modules from the session with them, once per session."""
 
-    def __init__(self, sessions: Mapping[Region, ModuleSession]) -> None:
+    def __init__(self, sessions: Mapping[Region, SecurityModuleSessionProvider]) -> None:
         """``sessions`` has the session of each region. ``get_session_tokens`` lists the regions in the same order."""
         self._sessions = sessions
         self._cached: list[Session | None] = [None] * len(sessions)
@@ -60,12 +60,12 @@ class ModuleSessionProofKeySource:
             session = sessions.current_session
             if session is not self._cached[index]:
                 self._cached[index] = session
-                self._replace_proof_key(
+                self._replace_key_for_region(
                     region, None if session is None else _derive_authentication_proof_key(session, index)
                 )
         return self._vouchers
 
-    def get_tokens(self) -> tuple[bytes, ...]:
+    def get_session_tokens(self) -> tuple[bytes, ...]:
         """Return the tokens of this service's sessions with the security modules, one for each region.
 
         The regions are in the order in which they were passed to the constructor. A region without a session gets
@@ -73,7 +73,7 @@ class ModuleSessionProofKeySource:
         """
         return self._tokens
 
-    def _replace_proof_key(self, region: Region, voucher: AuthenticationProofKey | None) -> None:
+    def _replace_key_for_region(self, region: Region, voucher: AuthenticationProofKey | None) -> None:
         self._vouchers.pop(region, None)
         if voucher is not None:
             self._vouchers[region] = voucher
@@ -83,11 +83,11 @@ class ModuleSessionProofKeySource:
 
 def _derive_authentication_proof_key(session: Session, index: int) -> AuthenticationProofKey:
     with Secret.zeros(32) as key:
-        derive_proof_key(session.key.view, key.view)
+        derive_authentication_mac_key(session.key.view, key.view)
         return AuthenticationProofKey(AuthenticationProofIssuer(key.view), session.operator_key_token, index)
 
 
-class AuthenticationProofKeySource(Protocol):
+class MacKeyProvider(Protocol):
     """Provides, for each region, the MAC key and session token that prove authenticated requests to its modules."""
 
     def get_proof_keys(self) -> Mapping[str, AuthenticationProofKey]:
@@ -96,7 +96,7 @@ class AuthenticationProofKeySource(Protocol):
         Regions where this service has no session with the security modules are omitted.
         """
 
-    def get_tokens(self) -> tuple[bytes, ...]:
+    def get_session_tokens(self) -> tuple[bytes, ...]:
         """Return the tokens of this service's sessions with the security modules, one for each region.
 
         A region's token is at the position given by ``AuthenticationProofKey.index``. It is ``b""`` if the region has
@@ -111,7 +111,7 @@ class ClientConnection(ChannelHandler):
         self,
         authenticator: Authenticator,
         storage: StorageAuthorizer,
-        voucher_source: AuthenticationProofKeySource,
+        voucher_source: MacKeyProvider,
         state: Callable[[], DomainState],
         handover: IdentityStorePeerHandler,
         clock: Clock,
@@ -126,7 +126,7 @@ class ClientConnection(ChannelHandler):
         self._voucher_source = voucher_source
         self._state = state
         self._clock = clock
-        self._nonce = randomness.token(authentication.CHALLENGE_BYTES)
+        self._nonce = randomness.generate_bytes(authentication.CHALLENGE_BYTES)
         self._channel: Channel | None = None
         self._audience: OperatorId | None = None
         self._identity = identity
@@ -161,7 +161,7 @@ class ClientConnection(ChannelHandler):
             self._require_operator(Permission.KMIP)
             self._start_task(self._send_certificates(channel))
         elif isinstance(decoded, authentication.IdentityStoreUpdateRequest):
-            self._start_task(self._send_store(decoded, channel))
+            self._start_task(self._send_identity_store(decoded, channel))
         else:
             channel.send(authentication.encode(self._respond_with_keys(decoded)))
 
@@ -178,9 +178,9 @@ class ClientConnection(ChannelHandler):
         """
         if isinstance(request, authentication.IdentityStoreKeyRequest):
             return self._handover.respond_with_store_key(request, self._nonce)
-        return self._handover.respond_with_registry_keys(request, self._nonce)
+        return self._handover.respond_to_key_store_service(request, self._nonce)
 
-    async def _send_store(self, request: authentication.IdentityStoreUpdateRequest, channel: Channel) -> None:
+    async def _send_identity_store(self, request: authentication.IdentityStoreUpdateRequest, channel: Channel) -> None:
         try:
             response = await asyncio.to_thread(self._handover.respond_with_store, request, self._nonce)
         except (Refusal, OSError):
@@ -209,17 +209,17 @@ class ClientConnection(ChannelHandler):
 
     def _handle_batch(self, batch: authentication.RequestBatch, channel: Channel) -> None:
         """Authenticate a batch, or delay it if it names credentials that only a newer identity store may contain."""
-        self._require_operator(_get_batch_permission(batch))
+        self._require_operator(_get_permission_required_for_batch(batch))
         credentials = self._authenticator.credentials
         if not self._delayed_batches:  # verdicts go out in order
             credentials.has_missed_change = False
-            verdicts = self._compute_verdicts(batch)
+            verdicts = self._authenticate_batch(batch)
             if not credentials.has_missed_change:
                 channel.send(authentication.encode(verdicts))
                 return
             # These verdicts are not sent, so the metrics must not count them.
-            handler = self._storage if isinstance(batch, authentication.StorageBatch) else self._authenticator
-            handler.verdict_counts -= Counter(map(_get_verdict_label, verdicts.verdicts))
+            handler = self._storage if isinstance(batch, authentication.S3RequestBatch) else self._authenticator
+            handler.verdict_counts -= Counter(map(_get_metric_label_for_result, verdicts.verdicts))
             self._start_task(self._handle_delayed_batches(channel))
         elif len(self._delayed_batches) >= _MAX_PENDING_REQUESTS:
             raise NotPermitted("too many pending batches")
@@ -229,7 +229,7 @@ class ClientConnection(ChannelHandler):
         try:
             await self._authenticator.credentials.load_newest()
             while self._delayed_batches:
-                channel.send(authentication.encode(self._compute_verdicts(self._delayed_batches.pop(0))))
+                channel.send(authentication.encode(self._authenticate_batch(self._delayed_batches.pop(0))))
         except Refusal:
             channel.close()
         except Exception:
@@ -244,7 +244,12 @@ class ClientConnection(ChannelHandler):
             raise UnknownOperator("the client's signing key is not registered in the domain")
         if {Permission.SERVE, Permission.IDENTIFY, Permission.KMIP}.isdisjoint(operator.permissions):
             raise NotPermitted("the client is not a front end, an identity service or a KMIP service")
-        verify_ed25519(operator.public.ed25519, Label.AUTHENTICATION_CHALLENGE, self._nonce, introduction.signature)
+        verify_ed25519(
+            operator.public_key.ed25519,
+            DomainSeparationLabel.AUTHENTICATION_CHALLENGE,
+            self._nonce,
+            introduction.signature,
+        )
         self._audience = operator.id
 
     def _require_operator(self, permission: Permission) -> OperatorId:
@@ -277,36 +282,42 @@ class ClientConnection(ChannelHandler):
         if self._channel is not None:
             self._channel.send(authentication.encode(response))
 
-    def _compute_verdicts(self, batch: authentication.RequestBatch) -> authentication.VerdictBatch:
-        audience = self._require_operator(_get_batch_permission(batch))
+    def _authenticate_batch(self, batch: authentication.RequestBatch) -> authentication.AuthenticationResultBatch:
+        audience = self._require_operator(_get_permission_required_for_batch(batch))
         vouchers = self._voucher_source.get_proof_keys()
         if not vouchers:
-            self._authenticator.verdict_counts[UNAVAILABLE_VERDICT.code] += len(batch.requests)
-            return authentication.VerdictBatch(
-                batch.number, self._voucher_source.get_tokens(), (UNAVAILABLE_VERDICT,) * len(batch.requests)
+            self._authenticator.verdict_counts[MODULES_UNREACHABLE_ERROR.code] += len(batch.requests)
+            return authentication.AuthenticationResultBatch(
+                batch.number,
+                self._voucher_source.get_session_tokens(),
+                (MODULES_UNREACHABLE_ERROR,) * len(batch.requests),
             )
         now = self._clock.now()
-        if isinstance(batch, authentication.StorageBatch):
+        if isinstance(batch, authentication.S3RequestBatch):
             storage_verdicts = tuple(
                 [self._storage.authorize(request, audience, vouchers, now) for request in batch.requests]
             )
-            return authentication.VerdictBatch(batch.number, self._voucher_source.get_tokens(), storage_verdicts)
-        if isinstance(batch, authentication.KmipBatch):
+            return authentication.AuthenticationResultBatch(
+                batch.number, self._voucher_source.get_session_tokens(), storage_verdicts
+            )
+        if isinstance(batch, authentication.KmipRequestBatch):
             authenticate_client = self._authenticator.authenticate_kmip_client
             verdicts = tuple([authenticate_client(request, audience, vouchers, now) for request in batch.requests])
         else:
             authenticate = self._authenticator.authenticate
             verdicts = tuple([authenticate(request, audience, vouchers, now) for request in batch.requests])
         for verdict in verdicts:
-            self._authenticator.verdict_counts[_get_verdict_label(verdict)] += 1
-        return authentication.VerdictBatch(batch.number, self._voucher_source.get_tokens(), verdicts)
+            self._authenticator.verdict_counts[_get_metric_label_for_result(verdict)] += 1
+        return authentication.AuthenticationResultBatch(
+            batch.number, self._voucher_source.get_session_tokens(), verdicts
+        )
 
 
-def _get_batch_permission(batch: authentication.RequestBatch) -> Permission:
+def _get_permission_required_for_batch(batch: authentication.RequestBatch) -> Permission:
     # Client certificates are public, and a KMIP request only names one. If the 'serve' permission were enough to send
     # it, a front end could read every KMIP object.
-    return Permission.KMIP if isinstance(batch, authentication.KmipBatch) else Permission.SERVE
+    return Permission.KMIP if isinstance(batch, authentication.KmipRequestBatch) else Permission.SERVE
 
 
-def _get_verdict_label(verdict: object) -> str:
-    return verdict.code if isinstance(verdict, DenialVerdict) else AUTHENTIC_VERDICT
+def _get_metric_label_for_result(verdict: object) -> str:
+    return verdict.code if isinstance(verdict, RequestDenial) else AUTHENTIC_VERDICT

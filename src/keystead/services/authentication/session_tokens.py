@@ -10,7 +10,7 @@ from keystead.core.identities.session import SESSION_CODEC, StsSession
 from keystead.core.identities.store import SealingKey, SealingKeys
 from keystead.core.ports import Randomness
 from keystead.errors import FormatError, SealError
-from keystead.primitives.labels import Label
+from keystead.primitives.labels import DomainSeparationLabel
 from keystead.primitives.sealing import NONCE_BYTES, seal, unseal
 
 _TOKEN_FORMAT_WITHOUT_KEY_NUMBER: Final = b"\x01"
@@ -34,8 +34,8 @@ def seal_session(session: StsSession, keys: SealingKeys, randomness: Randomness)
         if key.generation == 1
         else _TOKEN_FORMAT_WITH_KEY_NUMBER + key.generation.to_bytes(_KEY_GENERATION_FIELD_BYTES, "big")
     )
-    nonce = randomness.token(NONCE_BYTES)
-    sealed = seal(key.secret, Label.CREDENTIAL_SESSION, nonce, SESSION_CODEC.encode(session), header)
+    nonce = randomness.generate_bytes(NONCE_BYTES)
+    sealed = seal(key.secret, DomainSeparationLabel.CREDENTIAL_SESSION, nonce, SESSION_CODEC.encode(session), header)
     return b64encode(header + nonce + sealed).decode()
 
 
@@ -57,6 +57,6 @@ def open_session_token(token: bytes, keys: SealingKeys) -> DecryptedSessionToken
     for key in keys:
         if key.generation == generation:
             nonce, sealed = content[len(header) : len(header) + NONCE_BYTES], content[len(header) + NONCE_BYTES :]
-            opened = unseal(key.secret, Label.CREDENTIAL_SESSION, nonce, sealed, header)
+            opened = unseal(key.secret, DomainSeparationLabel.CREDENTIAL_SESSION, nonce, sealed, header)
             return DecryptedSessionToken(SESSION_CODEC.decode(opened), key)
     raise SealError("the key that sealed the session token is no longer in use")

@@ -23,18 +23,18 @@ from keystead.persistence.sealed_file import compute_fingerprint, derive_key_id
 from keystead.services.authentication.credentials import CredentialStore
 from keystead.services.authentication.error_reporting import report_errors
 from keystead.services.authentication.joining import POLL_INTERVAL_SECONDS, PeerClients
-from keystead.services.authentication.reconciling import PendingMerge, StoreReconciler
+from keystead.services.authentication.reconciling import IdentityStoreReconciler, PendingMerge
 from keystead.transport.clients.identity_store_client import IdentityStoreClient, NewerIdentityStore
 
 _DATABASE_POLL_INTERVAL_SECONDS: Final = 0.5
 """Short enough that every host rejects a removed principal within one second."""
-_MAX_POLLS_AWAITING_STORE_KEY: Final = 20
+_POLLS_BEFORE_REPORTING_MISSING_KEY: Final = 20
 """Number of polls to wait for a peer to supply the key of a newer identity store."""
 _MAX_REPORTED_CONFLICTS: Final = 20
 """Limit for the log message. The audit trail lists all conflicts."""
 
 
-class StoreSynchronizer:
+class IdentityStoreSynchronizer:
     """Synchronizes the identity store of a running service. It reads whole files, so it needs its own event loop."""
 
     def __init__(
@@ -46,7 +46,7 @@ class StoreSynchronizer:
     ) -> None:
         """``report`` is called each time a problem occurs; ``record_merge`` writes a merge into the audit trail."""
         self._record_merge = record_merge
-        self._reconciler = StoreReconciler(credentials, self._announce_merge)
+        self._reconciler = IdentityStoreReconciler(credentials, self._log_and_audit_merge)
         self._credentials = credentials
         self._disk = disk
         self._report = report
@@ -77,7 +77,7 @@ class StoreSynchronizer:
             while True:
                 await asyncio.sleep(POLL_INTERVAL_SECONDS)
                 with suppress(OperatorError):  # the task that reloads the configuration reports it
-                    await self.synchronize_with_peers(list(peers.get_current_clients().values()))
+                    await self.synchronize_with_peers(list(peers.get_clients_for_configured_peers().values()))
 
     def report_rollback(self) -> None:
         """Report that the database's copy of the identity store is older than this host's, and count the incident."""
@@ -97,18 +97,18 @@ class StoreSynchronizer:
                 self.lacks_key = False
             except UnknownSealingKey as error:
                 self._polls_without_key += 1
-                self.lacks_key = self._polls_without_key > _MAX_POLLS_AWAITING_STORE_KEY
+                self.lacks_key = self._polls_without_key > _POLLS_BEFORE_REPORTING_MISSING_KEY
                 if self.lacks_key:
                     self._report(f"{error}: no other host supplies that key. See keystead principal reinstate")
 
     async def synchronize_with_peers(self, clients: Sequence[IdentityStoreClient]) -> None:
         """Apply the changes of other hosts that this host lacks."""
         with report_errors(self._report):
-            sealed, key = self.file.read_sealed_and_key()
+            sealed, key = self.file.read_ciphertext_and_key()
             generation, known_key_id = self.file.parse_generation(sealed), derive_key_id(key)
             # If the store has a history, all peers support requests with a fingerprint. These also return a store that
             # has diverged without having a higher generation.
-            has_history = self._credentials.store_without_identities.history is not None
+            has_history = self._credentials.contents_without_identities.history is not None
             fingerprint = compute_fingerprint(sealed) if sealed is not None and has_history else None
             requests = [self._request_store(client, generation, known_key_id, fingerprint) for client in clients]
             for other in filter(None, await asyncio.gather(*requests)):
@@ -116,7 +116,7 @@ class StoreSynchronizer:
                     if is_locked:
                         self._reconciler.reconcile_with_host(other.sealed, other.key or key)
 
-    def _announce_merge(self, merge: PendingMerge) -> None:
+    def _log_and_audit_merge(self, merge: PendingMerge) -> None:
         conflicts = f"; check {', '.join(merge.conflicts[:_MAX_REPORTED_CONFLICTS])}" if merge.conflicts else ""
         self._report(f"merged a fork of the identity store into generation {merge.generation}{conflicts}")
         self._record_merge(merge)
@@ -125,7 +125,7 @@ class StoreSynchronizer:
         self, client: IdentityStoreClient, generation: int, known_key_id: bytes, fingerprint: bytes | None
     ) -> NewerIdentityStore | None:
         try:
-            return await client.fetch_newer(generation, known_key_id, fingerprint)
+            return await client.fetch_identity_store_if_newer(generation, known_key_id, fingerprint)
         except PeerUnavailable:
             return None
         except Refusal as refusal:
@@ -182,8 +182,8 @@ def compute_key_metadata(
 
     Keys that are no longer needed are dropped.
     """
-    holders = store.list_services_with_keys(state.version, _list_authentication_services(state), keys.holders)
-    dated = store.maintain_session_keys(replace(keys, holders=holders), now)
+    holders = store.update_trusted_services(state.version, _list_authentication_services(state), keys.holders)
+    dated = store.prune_session_keys(replace(keys, holders=holders), now)
     return store.update_bucket_key_usage(dated, storage_generations, state.removed_operators, now)
 
 
@@ -191,7 +191,7 @@ def _list_authentication_services(state: DomainState) -> list[OperatorId]:
     return [operator.id for operator in state.operators if Permission.VOUCH in operator.permissions]
 
 
-def update_store_keys(
+def update_encryption_keys(
     credentials: CredentialStore,
     own_operator: OperatorId,
     state: DomainState,
@@ -203,18 +203,18 @@ def update_store_keys(
     If an authentication service has left the domain, all keys are replaced, and the result is True. The store must be
     locked by ``lock_for_change``. Raises RepositoryError, Refusal.
     """
-    before = credentials.store_without_identities
+    before = credentials.contents_without_identities
     if not credentials.has_rotatable_keys or is_key_metadata_current(
         before, own_operator, state, storage_generations, now
     ):
         return False
     after = compute_key_metadata(before, state, storage_generations, now)
-    has_lost_holder = store.was_service_with_keys_removed(before.holders, after.holders)
-    credentials.store_key_metadata(after, now, replace_all=has_lost_holder)
+    has_lost_holder = store.has_lost_trusted_service(before.holders, after.holders)
+    credentials.save_all_except_identities(after, now, replace_all=has_lost_holder)
     return has_lost_holder
 
 
-async def keep_store_keys_current(
+async def keep_encryption_keys_current(
     credentials: CredentialStore,
     own_operator: OperatorId,
     state: Callable[[], DomainState],
@@ -232,14 +232,14 @@ async def keep_store_keys_current(
 
     def lock_and_update() -> bool:
         with lock_store() as locked:
-            return update_store_keys(locked, own_operator, state(), dict(storage_generations), clock.now())
+            return update_encryption_keys(locked, own_operator, state(), dict(storage_generations), clock.now())
 
     while True:
         await asyncio.sleep(POLL_INTERVAL_SECONDS)
         # These two errors mean that another host won the race. Its version arrives with the next poll.
         with report_errors(report), suppress(ConflictError, UnknownSealingKey):
             is_settled = is_key_metadata_current(
-                credentials.store_without_identities, own_operator, state(), storage_generations, clock.now()
+                credentials.contents_without_identities, own_operator, state(), storage_generations, clock.now()
             )
             # On a separate thread, because it blocks while it waits for the lock and the database.
             if not is_settled and credentials.has_rotatable_keys and await asyncio.to_thread(lock_and_update):

@@ -17,11 +17,11 @@ from keystead.core.identities.principals import AccessKey, ClientCertificate, Id
 from keystead.core.identities.session import (
     StsSession,
     build_credential_conditions,
-    build_identity_policy_claims,
+    collect_caller_id_and_policies,
     format_principal_arn,
     is_usable,
 )
-from keystead.core.identities.splice import find_splice
+from keystead.core.identities.splice import diff_tuples
 from keystead.core.identities.store import IdentityStore
 from keystead.core.identities.store_index import StoreIndex
 from keystead.core.protocols.proof import IdentityPolicyClaims
@@ -85,7 +85,7 @@ class CredentialSnapshot:
         self.index: Final[StoreIndex] = index.apply_change(before, stored)
         self.without_identities: Final = replace(stored, identities=())
         """All fields of the store except the identities."""
-        self.key_owners: Final[dict[str, Identity]] = find_splice(before.identities, stored.identities).apply_to_dict(
+        self.key_owners: Final[dict[str, Identity]] = diff_tuples(before.identities, stored.identities).apply_to_dict(
             {} if previous is None else previous.key_owners,
             lambda identity: [(key.id, identity) for key in identity.keys if key.active],
         )
@@ -159,7 +159,7 @@ class CredentialSnapshot:
         return AccessKeyHolder(
             format_principal_arn(identity, session),
             identity.account,
-            build_identity_policy_claims(identity, session),
+            collect_caller_id_and_policies(identity, session),
             build_credential_conditions(identity, session),
             self.get_account_policies(identity.account),
             identity.default_key or ("" if root is None else root.default_key),

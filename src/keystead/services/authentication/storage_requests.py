@@ -24,7 +24,7 @@ from keystead.core.objects.bucket_settings import (
 from keystead.core.objects.buckets import Bucket
 from keystead.core.objects.policy_validation import check_bucket_policy
 from keystead.core.objects.public_access import find_public_statement
-from keystead.core.policy.budget import Budget, EvaluationThrottle
+from keystead.core.policy.budget import EvaluationThrottle, PolicyEvaluationBudget
 from keystead.core.policy.compiled import CompiledPolicy, compile_policy
 from keystead.core.policy.condition_keys import ConditionValue
 from keystead.core.policy.decision import Allow, Denial, ExplicitDeny, PolicyDecision, format_denial_reason
@@ -38,12 +38,17 @@ from keystead.core.policy.named_principals import (
 )
 from keystead.core.policy.request import EvaluationRequest, get_principal_conditions, get_time_conditions
 from keystead.core.ports import Randomness
-from keystead.core.protocols.authentication import AllowVerdict, DenialVerdict, KmsRequestWithProof, StorageRequest
+from keystead.core.protocols.authentication import (
+    KmsRequestWithProof,
+    RequestDenial,
+    S3AuthorizationSuccess,
+    StorageRequest,
+)
 from keystead.core.protocols.proof import (
     PROOF_LIFETIME_MS,
     VIA_SERVICE_CONDITION_KEY,
-    SharedClaims,
-    encode_shared_claims,
+    CallerClaims,
+    encode_caller_claims,
 )
 from keystead.core.protocols.sigv4 import s3
 from keystead.core.request_ids import RequestIdGenerator
@@ -52,7 +57,7 @@ from keystead.identifiers import AccountId, OperatorId, Region, root_arn
 from keystead.primitives.digest import sha256
 from keystead.services.authentication.authenticator import (
     AUTHENTIC_VERDICT,
-    UNAVAILABLE_VERDICT,
+    MODULES_UNREACHABLE_ERROR,
     AuthenticationProofKey,
     SignatureVerifier,
 )
@@ -72,7 +77,7 @@ _CREATE_BUCKET: Final = "CreateBucket"
 _OPERATIONS_WITHOUT_BUCKET: Final = (_CREATE_BUCKET, "ListBuckets")
 _EXPECTED_OWNER_HEADERS: Final = ("x-amz-expected-bucket-owner", "x-amz-source-expected-bucket-owner")
 """Headers that name the account which must own the target bucket and the source bucket."""
-_BUCKET_RECORD_CHANGING_OPERATIONS: Final = ("PutBucketPolicy", "DeleteBucketPolicy", *SETTING_UPDATER_BY_OPERATION)
+_OPERATIONS_THAT_CONFIGURE_BUCKETS: Final = ("PutBucketPolicy", "DeleteBucketPolicy", *SETTING_UPDATER_BY_OPERATION)
 _AccessEvaluator: TypeAlias = Callable[
     [access.RequiredS3Permission, Iterable[dict[str, ConditionValue]]], tuple[EvaluationRequest, PolicyDecision]
 ]
@@ -84,7 +89,7 @@ class _VerifiedRequest(NamedTuple):
 
     request: StorageRequest
     parsed: requests.ObjectRequest
-    claims: s3.SignatureClaims
+    claims: s3.S3SignatureFields
     credential: Credential
     bucket: Bucket | None
     source: Bucket | None
@@ -135,26 +140,28 @@ class StorageAuthorizer:
 
     def authorize(
         self, request: StorageRequest, audience: OperatorId, vouchers: Mapping[str, AuthenticationProofKey], now: int
-    ) -> AllowVerdict | DenialVerdict:
+    ) -> S3AuthorizationSuccess | RequestDenial:
         """Authorize an S3 request; return a denial with Amazon S3's error code, or proofs of the caller's identity.
 
         With these proofs, the storage service ``audience``, and no other, can make the KMS requests that the S3 request
         needs. The arguments are those of ``Authenticator.authenticate``.
         """
-        verdict: AllowVerdict | DenialVerdict
+        verdict: S3AuthorizationSuccess | RequestDenial
         try:
             verified = self._verify_and_authorize(request, now)
             voucher = vouchers.get(verified.region)
             verdict = (
-                UNAVAILABLE_VERDICT if voucher is None else self._build_allow_response(verified, audience, voucher)
+                MODULES_UNREACHABLE_ERROR
+                if voucher is None
+                else self._build_allow_response(verified, audience, voucher)
             )
         except ServiceError as error:
-            verdict = DenialVerdict(error.code, error.message)
+            verdict = RequestDenial(error.code, error.message)
         except (SealError, FormatError):
-            verdict = DenialVerdict("InternalError", "The record of the bucket is damaged.")
+            verdict = RequestDenial("InternalError", "The record of the bucket is damaged.")
         except Exception:  # noqa: BLE001 - one request must not fail the others in its batch
-            verdict = DenialVerdict("InternalError", "We encountered an internal error. Please try again.")
-        self.verdict_counts[verdict.code if isinstance(verdict, DenialVerdict) else AUTHENTIC_VERDICT] += 1
+            verdict = RequestDenial("InternalError", "We encountered an internal error. Please try again.")
+        self.verdict_counts[verdict.code if isinstance(verdict, RequestDenial) else AUTHENTIC_VERDICT] += 1
         return verdict
 
     def _verify_and_authorize(self, request: StorageRequest, now: int) -> _VerifiedRequest:
@@ -203,7 +210,7 @@ class StorageAuthorizer:
             raise
 
     def _parse_bucket_configuration(
-        self, body: bytes, request: StorageRequest, claims: s3.SignatureClaims
+        self, body: bytes, request: StorageRequest, claims: s3.S3SignatureFields
     ) -> tuple[bucket_creation.CreateBucketConfiguration, Region]:
         """Return the configuration in a CreateBucket body, and the bucket's region; raises ServiceError."""
         signed = Region(claims.authorization.region)
@@ -226,7 +233,8 @@ class StorageAuthorizer:
         decide = self._make_permission_evaluator(verified)
         for needed in accesses:
             evaluation, decision = decide(
-                needed, access.list_upload_condition_candidates(verified.parsed, needed, verified.request.data_keys)
+                needed,
+                access.list_conditions_inherited_from_upload(verified.parsed, needed, verified.request.data_keys),
             )
             if not isinstance(decision, Allow) and (needed.needs_allow or isinstance(decision, ExplicitDeny)):
                 raise ServiceError("AccessDenied", _describe_denial(decision, evaluation))
@@ -239,7 +247,7 @@ class StorageAuthorizer:
         decide = self._make_permission_evaluator(verified)
         # A caller who may list with the object's name as the prefix could find out anyway.
         with_prefix: list[dict[str, ConditionValue]] = [{conditions.CONDITION_KEY_BY_PARAMETER["prefix"]: name.key}]
-        accesses = missing_objects.list_permissions_to_reveal_missing_object(verified.parsed, name)
+        accesses = missing_objects.list_permissions_needed_for_no_such_key(verified.parsed, name)
         return any(isinstance(decide(needed, with_prefix)[1], Allow) for needed in accesses)
 
     def _make_permission_evaluator(self, verified: _VerifiedRequest) -> _AccessEvaluator:
@@ -283,25 +291,25 @@ class StorageAuthorizer:
             )
             others = (replace(evaluation, context=context | values) for values in alternatives)
             policy = None if bucket is None else _select_bucket_policy(bucket, holder.account)
-            evaluate = partial(_evaluate_with_alternatives, evaluation, others, policy, identity)
+            evaluate = partial(_evaluate_request_variants, evaluation, others, policy, identity)
             return evaluation, self._throttle.run(holder.account, verified.now, evaluate)
 
         return decide
 
     def _build_allow_response(
         self, verified: _VerifiedRequest, audience: OperatorId, voucher: AuthenticationProofKey
-    ) -> AllowVerdict:
+    ) -> S3AuthorizationSuccess:
         """Return the response for an authorized S3 request, with the KMS requests it needs; raises ServiceError."""
         holder, bucket = verified.credential.holder, verified.bucket
         if verified.request.chunks is not None:
-            return AllowVerdict(voucher.index, holder.account, verified.region, ())
+            return S3AuthorizationSuccess(voucher.index, holder.account, verified.region, ())
         changed = self._update_bucket_record(verified)
         content = (
             self._read_bucket_setting(verified)
             if self._may_reveal_missing_object(verified)
-            else missing_objects.LISTING_DENIED_MARKER
+            else missing_objects.CALLER_MAY_NOT_LIST_BUCKET
         )
-        caller = SharedClaims(
+        caller = CallerClaims(
             principal=holder.principal,
             account=holder.account,
             region=verified.region,
@@ -315,7 +323,7 @@ class StorageAuthorizer:
             chain=(sha256(verified.claims.string_to_sign),),
             account_policies=holder.account_policies,
         )
-        needed: list[tuple[SharedClaims, key_requests.KeyRequest]] = []
+        needed: list[tuple[CallerClaims, key_requests.KmsApiRequest]] = []
         if verified.request.needs_default_key and bucket is not None:
             owner = replace(
                 caller,
@@ -329,13 +337,13 @@ class StorageAuthorizer:
         else:
             required = key_requests.build_key_requests(verified.parsed, bucket, verified.request.data_keys)
             needed = [(caller, key_request) for key_request in required]
-        return AllowVerdict(
+        return S3AuthorizationSuccess(
             voucher.index,
             holder.account,
             verified.region,
             tuple(
                 [
-                    self._create_key_request_proof(shared_claims, key_request, voucher, verified.now)
+                    self._authenticate_kms_request(shared_claims, key_request, voucher, verified.now)
                     for shared_claims, key_request in needed
                 ]
             ),
@@ -345,10 +353,14 @@ class StorageAuthorizer:
             content,
         )
 
-    def _create_key_request_proof(
-        self, shared_claims: SharedClaims, request: key_requests.KeyRequest, voucher: AuthenticationProofKey, now: int
+    def _authenticate_kms_request(
+        self,
+        shared_claims: CallerClaims,
+        request: key_requests.KmsApiRequest,
+        voucher: AuthenticationProofKey,
+        now: int,
     ) -> KmsRequestWithProof:
-        claims = encode_shared_claims(replace(shared_claims, action=request.action))
+        claims = encode_caller_claims(replace(shared_claims, action=request.action))
         proof_id = self._request_ids.generate()
         proof = voucher.prover.issue_proof(claims, proof_id, sha256(request.body), now, now + PROOF_LIFETIME_MS)
         return KmsRequestWithProof(request.action, request.body, proof, AccountId(shared_claims.account))
@@ -361,7 +373,7 @@ class StorageAuthorizer:
         bucket, name = verified.bucket, verified.parsed.operation.name
         if name == _CREATE_BUCKET:
             return _build_new_bucket(verified)
-        if bucket is None or name not in _BUCKET_RECORD_CHANGING_OPERATIONS:
+        if bucket is None or name not in _OPERATIONS_THAT_CONFIGURE_BUCKETS:
             return None
         body = _require_signed_body(verified.request, verified.claims) if name.startswith("Put") else b""
         if name in SETTING_UPDATER_BY_OPERATION:
@@ -370,7 +382,7 @@ class StorageAuthorizer:
             return replace(bucket, policy="")
         policy = self._prepare_bucket_policy(bucket, body)
         if bucket.public_access_block is not None and bucket.public_access_block.block_public_policy:
-            _require_private_policy(policy)
+            _reject_public_bucket_policy(policy)
         return replace(bucket, policy=policy)
 
     def _read_bucket_setting(self, verified: _VerifiedRequest) -> str:
@@ -419,7 +431,7 @@ def _select_bucket_policy(bucket: Bucket, caller_account: AccountId) -> Compiled
     return _compile_policy_cached(bucket.policy, PolicyKind.KEY)
 
 
-def _require_private_policy(policy: str) -> None:
+def _reject_public_bucket_policy(policy: str) -> None:
     number = _find_public_statement_cached(policy)
     if number is not None:
         raise ServiceError(
@@ -429,12 +441,12 @@ def _require_private_policy(policy: str) -> None:
         )
 
 
-def _evaluate_with_alternatives(
+def _evaluate_request_variants(
     evaluation: EvaluationRequest,
     alternatives: Iterable[EvaluationRequest],
     policy: CompiledPolicy | None,
     identity: AttachedPolicies,
-    budget: Budget,
+    budget: PolicyEvaluationBudget,
 ) -> PolicyDecision:
     """Evaluate the policies for an S3 request and its variants. The request is allowed if any variant is allowed.
 
@@ -487,7 +499,7 @@ def _build_condition_values(verified: _VerifiedRequest) -> Mapping[str, str]:
     return context
 
 
-def _require_signed_body(request: StorageRequest, claims: s3.SignatureClaims) -> bytes:
+def _require_signed_body(request: StorageRequest, claims: s3.S3SignatureFields) -> bytes:
     """Return the body; raises ServiceError if it is unsigned, because the storage service could have altered it."""
     if claims.payload != sha256(request.body).hex():
         raise ServiceError(

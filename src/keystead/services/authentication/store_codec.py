@@ -14,13 +14,13 @@ from keystead.core.encoding import StrictCodec, build_default_omitting_encoder
 from keystead.core.identities.issuers import ISSUER_FIELD_COUNT_BEFORE_LEVEL_4, Issuer
 from keystead.core.identities.managed_policies import ManagedPolicy
 from keystead.core.identities.principals import Identity
-from keystead.core.identities.splice import SequenceSplice, find_splice
+from keystead.core.identities.splice import TupleDiff, diff_tuples
 from keystead.core.identities.store import IdentityStore
 from keystead.errors import FormatError
 
-_FIELD_COUNT_BEFORE_HISTORY: Final = 10
+_MIN_ENCODED_STORE_FIELDS: Final = 10
 """Number of fields that are always written. The field ``history`` follows them, and is omitted if it is unset."""
-_IDENTITY_FIELD_COUNT_BEFORE_CERTIFICATES: Final = 13
+_MIN_ENCODED_IDENTITY_FIELDS: Final = 13
 """Number of fields that are always written. The field ``certificates`` follows them, and is omitted if it is empty."""
 _FORMAT_NAME: Final = "an identity store"
 _MSGPACK_NIL: Final = b"\xc0"
@@ -37,8 +37,8 @@ class _RawStore(IdentityStore, frozen=True, array_like=True):
 
 
 _encoder: Final = msgspec.msgpack.Encoder()
-_encode_fields: Final = build_default_omitting_encoder(_RawStore, _FIELD_COUNT_BEFORE_HISTORY)
-_encode_identity: Final = build_default_omitting_encoder(Identity, _IDENTITY_FIELD_COUNT_BEFORE_CERTIFICATES)
+_encode_fields: Final = build_default_omitting_encoder(_RawStore, _MIN_ENCODED_STORE_FIELDS)
+_encode_identity: Final = build_default_omitting_encoder(Identity, _MIN_ENCODED_IDENTITY_FIELDS)
 _encode_issuer: Final = build_default_omitting_encoder(Issuer, ISSUER_FIELD_COUNT_BEFORE_LEVEL_4)
 
 
@@ -106,9 +106,9 @@ class _EntryCodec(Generic[EntryType]):
         Returns two tuples: the entries after this round trip, and their encodings.
         """
         known, encodings = self._latest
-        changed = find_splice(known, entries)
+        changed = diff_tuples(known, entries)
         added = tuple([self._codec.encode(entry) for entry in changed.added])
-        encoded = SequenceSplice(changed.start, encodings[changed.start : changed.start + len(changed.removed)], added)
+        encoded = TupleDiff(changed.start, encodings[changed.start : changed.start + len(changed.removed)], added)
         latest = self._latest = encoded.apply_to_tuple(known, self._decode), encoded.apply_to_tuple(encodings, bytes)
         return latest
 

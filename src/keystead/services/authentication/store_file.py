@@ -12,14 +12,14 @@ from keystead.core.identities.store import IdentityStore, SealingKey, SealingKey
 from keystead.core.ports import Disk, Randomness
 from keystead.errors import FormatError
 from keystead.persistence.sealed_file import KEY_BYTES, SealedFile, has_key_id, unseal_file
-from keystead.primitives.labels import Label
+from keystead.primitives.labels import DomainSeparationLabel
 from keystead.primitives.secret import Secret
 from keystead.services.authentication.store_codec import StoreCodec, encode_store, is_valid_identity
 
 
 def open_store(sealed: bytes, key: Secret, codec: StoreCodec) -> IdentityStore:
     """Decrypt and decode a sealed identity store; raises FormatError or SealError if it is unusable."""
-    content = unseal_file(sealed, key, Label.CREDENTIALS)
+    content = unseal_file(sealed, key, DomainSeparationLabel.CREDENTIALS)
     if has_key_id(sealed):
         return codec.decode(content)
     try:
@@ -55,30 +55,30 @@ class IdentityStoreFile:
         self._cache_version = cache_version
         self.finalize: Callable[[IdentityStore], IdentityStore] = lambda stored: stored
         """Called with each version before it is stored, to add its history and the end of the audit trail."""
-        self.file: Final = SealedFile(disk, "credentials", Label.CREDENTIALS, randomness, keyed=True)
+        self.file: Final = SealedFile(disk, "credentials", DomainSeparationLabel.CREDENTIALS, randomness, keyed=True)
 
-    def open_sealed(self, sealed: bytes, key: Secret | None = None) -> IdentityStore:
+    def decrypt_identity_store(self, sealed: bytes, key: Secret | None = None) -> IdentityStore:
         """Decrypt and decode an encrypted identity store; raises FormatError, SealError.
 
         By default, this host's own key is used. Pass ``key`` to decrypt with a key that another host has sent.
         """
-        return open_store(sealed, key or self.file.get_key_for(sealed), self._codec)
+        return open_store(sealed, key or self.file.get_decryption_key(sealed), self._codec)
 
     def seal(self, stored: IdentityStore, generation: int, new_key: Secret | None) -> bytes:
         """Encrypt an identity store under the current key or ``new_key``, without writing it to disk.
 
         Raises NeedsHigherLevel if the legacy file format is still in use and cannot represent the content.
         """
-        has_keys = new_key is not None or self.file.uses_key_id_format(self.file.sealed)
+        has_keys = new_key is not None or self.file.uses_key_id_format(self.file.ciphertext)
         return self.file.seal(encode_store(stored) if has_keys else encode_legacy_store(stored), generation, new_key)
 
-    def store(self, stored: IdentityStore) -> None:
+    def save_new_version(self, stored: IdentityStore) -> None:
         """Encrypt the identity store and write it durably to disk.
 
         A file in the legacy format stays in that format, so that version 0.2 can still read it. Raises NeedsHigherLevel
         if that format cannot represent the new content.
         """
-        has_keys = self.file.uses_key_id_format(self.file.sealed)
+        has_keys = self.file.uses_key_id_format(self.file.ciphertext)
         stored = self.finalize(stored)
         if not has_keys:
             self.file.save(encode_legacy_store(stored))
@@ -103,7 +103,7 @@ class IdentityStoreFile:
         encrypts the whole file is among those replaced, the file's new version number (generation) is greater than the
         argument ``after``.
         """
-        chosen = frozenset(purposes if self.file.uses_key_id_format(self.file.sealed) else SealingKeyPurpose)
+        chosen = frozenset(purposes if self.file.uses_key_id_format(self.file.ciphertext) else SealingKeyPurpose)
         stored = self.finalize(stored)
         changed = store.replace_sealing_keys(
             stored, chosen, self._generate_secret, now, revoke_sessions=revoke_sessions

@@ -57,7 +57,7 @@ class DiskSpaceMonitor:
 
     async def _read_space(self, module: ModuleControlConnection) -> None:
         try:
-            response = await module.control(ReadDiskSpace())
+            response = await module.send_admin_request(ReadDiskSpace())
         except (PeerUnavailable, Refusal):
             return
         if isinstance(response, DiskSpace):

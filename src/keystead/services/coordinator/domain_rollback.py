@@ -5,7 +5,7 @@ from contextlib import suppress
 from typing import Final
 
 from keystead.core.domain import domain_token
-from keystead.core.domain.installation import InstallationStage
+from keystead.core.domain.installation import TokenInstallationStage
 from keystead.errors import FormatError, RepositoryError
 from keystead.identifiers import OperatorId
 from keystead.persistence.database import Queries
@@ -24,20 +24,20 @@ async def is_operator_listed(operator: OperatorId, documents: DomainDirectory, d
     would never show its removal.
     """
     state = documents.state
-    for (token,) in await database.fetch(_SELECT_NEWEST_INSTALLED_TOKEN, (InstallationStage.INSTALLED,)):
+    for (token,) in await database.fetch(_SELECT_NEWEST_INSTALLED_TOKEN, (TokenInstallationStage.INSTALLED,)):
         with suppress(FormatError):
             stored = domain_token.BODY_CODEC.decode(domain_token.CODEC.decode(token).body).state
             state = stored if stored.version > state.version else state
     return state.find_operator(operator) is not None
 
 
-async def wait_until_database_rolled_back(ledger: DomainTokenChain, database: Queries) -> None:
+async def watch_for_database_rollback(ledger: DomainTokenChain, database: Queries) -> None:
     """Return when a database rollback is detected: an installed domain version is no longer in the database."""
     while True:
         await asyncio.sleep(POLL_INTERVAL_SECONDS)
         # Read this first: a version is stored in the database before it counts as installed in memory.
         installed = ledger.installed[1].version
         with suppress(RepositoryError):
-            ((stored,),) = await database.fetch(_SELECT_NEWEST_VERSION, (InstallationStage.INSTALLED,))
+            ((stored,),) = await database.fetch(_SELECT_NEWEST_VERSION, (TokenInstallationStage.INSTALLED,))
             if stored < installed:
                 return

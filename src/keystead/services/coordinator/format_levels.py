@@ -24,7 +24,7 @@ from keystead.core.protocols.module_session.messages import (
 )
 from keystead.errors import FormatError, NeedsHigherLevel, PeerUnavailable, ProcessesTooOld, Refusal, RepositoryError
 from keystead.identifiers import ModuleId, OperatorId
-from keystead.persistence.domain_directory import publish_format_level
+from keystead.persistence.domain_directory import publish_data_format_level
 from keystead.services.coordinator.installation.coordinator import EventLogger
 from keystead.services.coordinator.installation.ledger import DomainTokenChain
 
@@ -32,16 +32,16 @@ SYNC_INTERVAL_SECONDS: Final = 1.0
 """A restarted module rejects some rare requests until it has been sent the format level."""
 
 
-class FormatLevelRepository(Protocol):
+class DataFormatLevelRepository(Protocol):
     """Stores the format level."""
 
-    async def read_level(self) -> int:
+    async def read_data_format_level(self) -> int:
         """Return the number that determines the newest data formats that services may write.
 
         Raises RepositoryUnavailable if the database cannot be read.
         """
 
-    async def raise_level(self, level: int) -> None:
+    async def increase_data_format_level(self, level: int) -> None:
         """Durably allow services to write the data formats of this level. Does nothing if they already may.
 
         Raises RepositoryUnavailable if the database cannot be written.
@@ -55,18 +55,18 @@ class ConnectedModule(Protocol):
     def greeting(self) -> Greeting | None:
         """The status message that the module sends when a connection opens; None while it is not connected."""
 
-    async def control(self, request: Request) -> Response:
+    async def send_admin_request(self, request: Request) -> Response:
         """Send an administrative request to the security module, and return its response.
 
         Raises a Refusal if the module rejects the request, and PeerUnavailable if it does not respond.
         """
 
 
-async def keep_level_file_updated(repository: FormatLevelRepository, disk: Disk) -> None:
+async def keep_format_level_file_updated(repository: DataFormatLevelRepository, disk: Disk) -> None:
     """Keep this host's format level file up to date, whether or not its coordinator is the leader."""
     while True:
         with suppress(RepositoryError, OSError):  # processes that need a higher level wait for the next round
-            publish_format_level(disk, await repository.read_level())
+            publish_data_format_level(disk, await repository.read_data_format_level())
         await asyncio.sleep(SYNC_INTERVAL_SECONDS)
 
 
@@ -78,12 +78,12 @@ class _SupportedLevels(NamedTuple):
     clients: Mapping[OperatorId, int]
 
 
-class FormatLevelManager:
+class DataFormatUpgrader:
     """Tracks the current format level and the levels that modules can read. Used on the event loop."""
 
     def __init__(
         self,
-        repository: FormatLevelRepository,
+        repository: DataFormatLevelRepository,
         modules: Iterable[ConnectedModule],
         ledger: DomainTokenChain,
         report: EventLogger,
@@ -99,7 +99,7 @@ class FormatLevelManager:
         """Periodically tell the security modules which data formats they may write, until cancelled."""
         while True:
             try:
-                await self._send_level_to_all(await self._repository.read_level())
+                await self._send_level_to_all(await self._repository.read_data_format_level())
             except RepositoryError as error:
                 self._report("format_level_unknown", reason=str(error))
             await asyncio.sleep(SYNC_INTERVAL_SECONDS)
@@ -109,7 +109,7 @@ class FormatLevelManager:
 
         Raises RepositoryError if the database cannot be read.
         """
-        level = await self._repository.read_level()
+        level = await self._repository.read_data_format_level()
         await self._send_level_to_all(level)
         connected = {module.greeting.module: module.greeting.incarnation for module in self._modules if module.greeting}
         state, _ = self._ledger.newest
@@ -118,21 +118,23 @@ class FormatLevelManager:
             level,
             MAX_SUPPORTED_FORMAT_LEVEL,
             tuple(
-                coordination.ProcessFormatLevel(name, self._get_module_level(module, connected.get(module)))
+                coordination.SupportedFormatLevel(
+                    name, self._get_format_reported_by_module(module, connected.get(module))
+                )
                 for name, module in members
             ),
             tuple(
-                coordination.ProcessFormatLevel(*item)
+                coordination.SupportedFormatLevel(*item)
                 for item in sorted(self._collect_service_levels(state, connected).items())
             ),
         )
 
-    def get_max_module_level(self, module: ConnectedModule) -> int:
+    def get_newest_format_readable_by_module(self, module: ConnectedModule) -> int:
         """Return the newest data format level that this security module can read; 0 if it has not reported one."""
         greeting = module.greeting
-        return 0 if greeting is None else self._get_module_level(greeting.module, greeting.incarnation)
+        return 0 if greeting is None else self._get_format_reported_by_module(greeting.module, greeting.incarnation)
 
-    async def raise_level(self, level: int) -> coordination.FormatLevelStatus:
+    async def increase_data_format_level(self, level: int) -> coordination.FormatLevelStatus:
         """Allow services to write the newer data formats of this level, and return the new status.
 
         Raises ProcessesTooOld, and changes nothing, unless all of these support the new formats: this coordinator,
@@ -145,12 +147,12 @@ class FormatLevelManager:
             raise ProcessesTooOld(
                 f"the new data formats (level {level}) are not supported by {', '.join(behind or ['the coordinator'])}"
             )
-        await self._repository.raise_level(level)
+        await self._repository.increase_data_format_level(level)
         self._report("format_level_raised", number=level)
         return await self.read_status()
 
     async def require_format_level_for_request(
-        self, request: coordination.InstallTokenRequest | coordination.AbandonInstallationRequest
+        self, request: coordination.InstallDomainTokenRequest | coordination.AbandonDomainTokenRequest
     ) -> None:
         """Reject a request to change the domain if it uses a data format that is not enabled yet.
 
@@ -158,11 +160,11 @@ class FormatLevelManager:
         request. Raises NeedsHigherLevel in that case, FormatError if the request is malformed, and RepositoryError if
         the database fails.
         """
-        if isinstance(request, coordination.InstallTokenRequest):
+        if isinstance(request, coordination.InstallDomainTokenRequest):
             approved = BODY_CODEC.decode(CODEC.decode(request.token).body).approved
         else:
             approved = APPROVED_REQUEST_CODEC.decode(request.approved)
-        if get_required_format_level(approved) > await self._repository.read_level():
+        if get_required_format_level(approved) > await self._repository.read_data_format_level():
             raise NeedsHigherLevel(
                 "this change request uses a feature that services running an older Keystead version cannot read. "
                 "Finish the upgrade first: keystead upgrade finish"
@@ -183,7 +185,7 @@ class FormatLevelManager:
                     found[name] = min(newest, found.get(name, newest))
         return found
 
-    def _get_module_level(self, module: bytes, incarnation: bytes | None) -> int:
+    def _get_format_reported_by_module(self, module: bytes, incarnation: bytes | None) -> int:
         """Return the highest format level that a module supports; 0 if it has not reported one since it started."""
         known = self._supported_levels.get(module)
         return known.newest if known is not None and known.incarnation == incarnation else 0
@@ -195,11 +197,11 @@ class FormatLevelManager:
         greeting = module.greeting
         if (
             greeting is None
-            or self._get_module_level(greeting.module, greeting.incarnation) == MIN_SUPPORTED_FORMAT_LEVEL
+            or self._get_format_reported_by_module(greeting.module, greeting.incarnation) == MIN_SUPPORTED_FORMAT_LEVEL
         ):
             return  # a module that supports only the oldest level would close the connection on this message
         try:
-            response = await module.control(UseFormatLevel(level))
+            response = await module.send_admin_request(UseFormatLevel(level))
         except FormatError:
             self._supported_levels[greeting.module] = _SupportedLevels(
                 greeting.incarnation, MIN_SUPPORTED_FORMAT_LEVEL, {}

@@ -24,14 +24,14 @@ from keystead.errors import (
     RepositoryUnavailable,
     SignatureError,
 )
-from keystead.primitives.labels import Label
+from keystead.primitives.labels import DomainSeparationLabel
 from keystead.primitives.signatures import verify_ed25519
 from keystead.services.coordinator.format_levels import ConnectedModule
 from keystead.services.coordinator.installation.coordinator import EventLogger
 
 POLL_INTERVAL_SECONDS: Final = 0.5
 """An account's first S3 upload can take this much longer, because it waits until its default key is stored."""
-_MIN_FORMAT_LEVEL: Final = 3
+_MIN_FORMAT_LEVEL_FOR_FORWARDED_CHANGES: Final = 3
 """Modules that cannot read this format level do not support ReadForwardedChanges."""
 
 
@@ -66,19 +66,21 @@ class ForwardedChangeWriter:
 
     async def _write_all(self, module: ConnectedModule) -> None:
         greeting = module.greeting
-        if greeting is None or self._newest_level(module) < _MIN_FORMAT_LEVEL:
+        if greeting is None or self._newest_level(module) < _MIN_FORMAT_LEVEL_FOR_FORWARDED_CHANGES:
             return
         try:
             while True:
                 after = self._last_written.get(greeting.incarnation, 0)
                 response = expect_response(
-                    ForwardedKeyChangesResponse, await module.control(ReadForwardedChanges(after))
+                    ForwardedKeyChangesResponse, await module.send_admin_request(ReadForwardedChanges(after))
                 )
                 if not response.changes:
                     return
                 keys = {member.id: member.ed25519 for member in self._members()}
                 signed = encode_changes_for_signing(greeting.incarnation, after, response)
-                verify_ed25519(keys.get(greeting.module, b""), Label.FORWARDED_CHANGES, signed, response.signature)
+                verify_ed25519(
+                    keys.get(greeting.module, b""), DomainSeparationLabel.FORWARDED_CHANGES, signed, response.signature
+                )
                 for change in response.changes:
                     await self._write(change)
                 self._last_written[greeting.incarnation] = response.last

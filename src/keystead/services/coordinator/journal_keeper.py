@@ -20,7 +20,7 @@ from keystead.persistence.lost_changes import (
     compare_with_journal_copy,
     summarize_losses,
 )
-from keystead.persistence.schema import SqlFormatLevelRepository
+from keystead.persistence.schema import SqlDataFormatLevelRepository
 
 POLL_INTERVAL_SECONDS: Final = 0.25
 """A change that the database loses sooner than this after its commit may go unnoticed."""
@@ -30,7 +30,7 @@ DOMAIN_CHANGES_ALLOWED_AFTER_DATA_LOSS: Final = (
     change_request.RemoveMember,
     change_request.RemoveOperator,
     change_request.RecoverDomain,
-    change_request.RecordSealingKeyDestruction,
+    change_request.MarkSealingKeysDestroyed,
     change_request.ReinstateDomainKey,
 )
 """Changes of the domain that take access away, or that a recovery may need."""
@@ -72,7 +72,7 @@ class JournalManager:
 
     def collect_samples(self) -> Iterator[metrics.Sample]:
         """Yield the metrics of the journal."""
-        yield metrics.LOST_KEY_CHANGES_METRIC.sample(0 if self._losses is None else self._losses.changes)
+        yield metrics.LOST_DATABASE_WRITES_METRIC.sample(0 if self._losses is None else self._losses.changes)
         yield metrics.JOURNAL_COPY_FAILING_METRIC.sample(not self._is_working)
 
     async def run(self) -> None:
@@ -97,7 +97,7 @@ class JournalManager:
             is_behind = await self._copy_new_entries()
             return await self._prune() or has_pending or is_behind
 
-    async def check_domain_change(self, change: change_request.DomainChange) -> None:
+    async def reject_domain_change_after_data_loss(self, change: change_request.DomainChange) -> None:
         """Reject a domain change that is not allowed while the database has lost changes.
 
         Raises InstallationDenied or RepositoryError.
@@ -114,7 +114,11 @@ class JournalManager:
 
     async def _append_pending_changes(self) -> bool:
         is_in_use = await self._journal.read_newest() is not None
-        if is_in_use or await SqlFormatLevelRepository(self._database).read_level() >= journal.MIN_FORMAT_LEVEL:
+        if (
+            is_in_use
+            or await SqlDataFormatLevelRepository(self._database).read_data_format_level()
+            >= journal.MIN_FORMAT_LEVEL_FOR_JOURNAL
+        ):
             return await self._journal.sequence_pending_changes(self._clock.now())
         # Keep no journal during an unfinished upgrade. A downgrade drops the journal's tables, and a host's copy would
         # then look like evidence that the database has lost changes.
@@ -129,7 +133,7 @@ class JournalManager:
             return False
         if self._has_reported and self._losses is not None:
             return False  # the copy stays as it is until an operator has decided
-        entries = await self._journal.read_durable(copied)
+        entries = await self._journal.read_durable_entries(copied)
         if entries is None:
             return await self._diagnose_divergence(copy)
         if entries:

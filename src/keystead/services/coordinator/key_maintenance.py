@@ -25,7 +25,7 @@ from keystead.services.coordinator.installation.ledger import DomainTokenChain
 SWEEP_INTERVAL_SECONDS: Final = 3600.0
 """Time between the starts of two sweeps, unless a sweep takes longer."""
 KEYS_PER_PAGE: Final = 64
-SCAN_IDLE_TO_WORK_TIME_RATIO: Final = 2.0
+PAUSE_AS_MULTIPLE_OF_WORK_TIME: Final = 2.0
 """Delay after each page, as a multiple of the time that the page took. Ten million keys take about an hour."""
 _MIN_KEY_ID: Final = KeyId("")
 _UNEXPECTED_RESPONSE_MESSAGE: Final = "the module sent an unexpected response"
@@ -34,7 +34,7 @@ _UNEXPECTED_RESPONSE_MESSAGE: Final = "the module sent an unexpected response"
 class ModuleControlConnection(Protocol):
     """A connection to a module."""
 
-    async def control(self, request: messages.Request) -> messages.Response:
+    async def send_admin_request(self, request: messages.Request) -> messages.Response:
         """Send an administrative request to the security module, and return its response.
 
         Raises a Refusal if the module rejects the request, and PeerUnavailable if it does not respond.
@@ -48,7 +48,7 @@ async def call_first_available_module(
     failure: KeysteadError = PeerUnavailable("no module is configured")
     for module in modules:
         try:
-            return module, await module.control(request)
+            return module, await module.send_admin_request(request)
         except (PeerUnavailable, Refusal) as error:
             failure = error
     raise failure
@@ -92,7 +92,7 @@ class KeySweeper:
             after = page[-1][0]
             deleted += await self._delete_due_keys_in_page(page)
             rotated += await self._rotate_due_keys_in_page(page)
-            await asyncio.sleep(SCAN_IDLE_TO_WORK_TIME_RATIO * (now() - began))
+            await asyncio.sleep(PAUSE_AS_MULTIPLE_OF_WORK_TIME * (now() - began))
             began = now()
         for event, count in (("keys_ended", deleted), ("keys_rotated", rotated)):
             if count:
@@ -119,9 +119,9 @@ class KeySweeper:
         if not isinstance(response, messages.ScheduledRotationResponse) or len(response.changes) != len(heads):
             raise FormatError(_UNEXPECTED_RESPONSE_MESSAGE)
         due = [(key, change) for (key, _), change in zip(page, response.changes, strict=True) if change]
-        return sum([await self._store_rotation(*key) for key in due])
+        return sum([await self._save_rotated_key(*key) for key in due])
 
-    async def _store_rotation(self, key_id: KeyId, change: KeyTransaction) -> bool:
+    async def _save_rotated_key(self, key_id: KeyId, change: KeyTransaction) -> bool:
         """Store a key's rotation; return whether that succeeded. After a failure, the next sweep retries it."""
         try:
             await self._writer.apply(change)
@@ -144,7 +144,7 @@ class KeySweeper:
         }
         for module in [module for module in self._modules if module is not witness] or [witness]:
             try:
-                response = await module.control(messages.EndDue(head, attachments, statement))
+                response = await module.send_admin_request(messages.EndDue(head, attachments, statement))
                 if isinstance(response, messages.ScheduledDeletionResponse):
                     await self._writer.apply(response.change)
                     return True
@@ -183,7 +183,7 @@ class DamagedKeyRemover:
         self._clock = clock
         self._report = report
 
-    async def discard(self, approved: bytes) -> int:
+    async def remove_damaged_key_data(self, approved: bytes) -> int:
         """Remove the damaged data of the keys that an approved request lists; return the domain's version.
 
         Keys are processed one at a time. After an error, the keys that were already processed stay as they are, and the

@@ -19,14 +19,17 @@ from keystead.persistence.rewrapping import list_domain_keys_used_by_metadata
 from keystead.persistence.rotations import read_last_backup
 from keystead.services.coordinator.disk_space import DiskSpaceMonitor, LowDiskSpaceNotice
 from keystead.services.coordinator.installation.coordinator import EventLogger
-from keystead.services.coordinator.installation.delay_monitor import DelayMonitor, InstallationDelayNotice
+from keystead.services.coordinator.installation.delay_monitor import (
+    OverdueDomainChangeMonitor,
+    OverdueDomainChangeNotice,
+)
 from keystead.services.coordinator.installation.ledger import DomainTokenChain
 from keystead.services.coordinator.key_maintenance import ModuleControlConnection
 
 if TYPE_CHECKING:
     from keystead.transport.http.webhook import Webhook
 
-RECORDS_ALTERED_EVENT: Final = "records_altered"
+TAMPERED_KEY_RECORDS_EVENT: Final = "records_altered"
 
 
 class TamperNotice(msgspec.Struct, frozen=True):
@@ -49,13 +52,13 @@ def build_alarm_notice(
     if alarm.tampered_record_count <= before:
         return None
     name = names.get(ModuleId(alarm.module), "")
-    return TamperNotice(RECORDS_ALTERED_EVENT, name, alarm.module.hex(), alarm.tampered_record_count, alarm.reason)
+    return TamperNotice(TAMPERED_KEY_RECORDS_EVENT, name, alarm.module.hex(), alarm.tampered_record_count, alarm.reason)
 
 
 POLL_INTERVAL_SECONDS: Final = 1.0
 
 
-class TamperMetricRecorder(Protocol):
+class TamperedKeyMetrics(Protocol):
     """Records the metric for altered key records."""
 
     def set_tamper_rejection_count(self, member: str, refused: int) -> None:
@@ -73,7 +76,7 @@ class TamperAlarmMonitor:
         modules: Iterable[ModuleControlConnection],
         status: Callable[[], DomainStatus],
         publish: Callable[[TamperNotice], None],
-        meter: TamperMetricRecorder,
+        meter: TamperedKeyMetrics,
     ) -> None:
         """``modules`` yields the current modules, ``status`` supplies their names, and ``publish`` sends a notice."""
         self._modules = modules
@@ -90,7 +93,7 @@ class TamperAlarmMonitor:
 
     async def _read_alarm(self, module: ModuleControlConnection) -> None:
         try:
-            response = await module.control(ReadAlarm())
+            response = await module.send_admin_request(ReadAlarm())
         except (PeerUnavailable, Refusal):
             return
         if isinstance(response, TamperAlarmResponse):
@@ -107,7 +110,7 @@ class TamperAlarmMonitor:
 
 
 def publish_notice(
-    notice: InstallationDelayNotice | TamperNotice | LowDiskSpaceNotice,
+    notice: OverdueDomainChangeNotice | TamperNotice | LowDiskSpaceNotice,
     report: EventLogger,
     webhooks: "Iterable[Webhook]",
 ) -> None:
@@ -127,7 +130,7 @@ class DomainMetrics:
         self._delayed = False
         self._altered: dict[str, int] = {}
 
-    def observe(self, status: DomainStatus, delayed: InstallationDelayNotice | None) -> None:
+    def observe(self, status: DomainStatus, delayed: OverdueDomainChangeNotice | None) -> None:
         """Update the metrics of the domain and its members."""
         self._status, self._delayed = status, delayed is not None
 
@@ -140,13 +143,13 @@ class DomainMetrics:
         status = self._status
         if status is None:
             return
-        yield metrics.DOMAIN_VERSION.sample(status.version)
-        yield metrics.INSTALLING_DOMAIN_VERSION_METRIC.sample(status.in_flight or 0)
-        yield metrics.DOMAIN_INSTALL_DELAYED_METRIC.sample(self._delayed)
+        yield metrics.DOMAIN_VERSION_METRIC.sample(status.version)
+        yield metrics.PENDING_DOMAIN_VERSION_METRIC.sample(status.in_flight or 0)
+        yield metrics.DOMAIN_CHANGE_OVERDUE_METRIC.sample(self._delayed)
         for module in status.modules:
             if module.name:
-                yield metrics.MEMBER_BLOCKING_INSTALL_GAUGE.sample(module.waited_for, module.name)
-                yield metrics.MEMBER_REACHABLE_METRIC.sample(module.reachable, module.name)
+                yield metrics.WAITING_FOR_MODULE_METRIC.sample(module.waited_for, module.name)
+                yield metrics.SECURITY_MODULE_REACHABLE_METRIC.sample(module.reachable, module.name)
                 yield metrics.ALTERED_RECORDS_METRIC.sample(self._altered.get(module.name, 0), module.name)
 
 
@@ -168,7 +171,7 @@ class DomainMonitor:
         self.samples = self._metrics.collect_samples
         """Returns the metrics of the domain."""
         notify = partial(publish_notice, report=report, webhooks=webhooks)
-        self._delay_monitor = DelayMonitor(status, notify, self._metrics, clock, delay_threshold_ms)
+        self._delay_monitor = OverdueDomainChangeMonitor(status, notify, self._metrics, clock, delay_threshold_ms)
         self._alarm_monitor = TamperAlarmMonitor(modules, status, notify, self._metrics)
         self._disk_space_monitor = DiskSpaceMonitor(modules, status, notify)
 
@@ -191,7 +194,7 @@ async def describe_unreadable_keys(database: Database, ledger: DomainTokenChain)
         return ""
 
 
-async def read_backup_samples(database: Database, ledger: DomainTokenChain) -> list[metrics.Sample]:
+async def read_backup_metrics(database: Database, ledger: DomainTokenChain) -> list[metrics.Sample]:
     """Return the metrics of the last backup; none if the database does not respond."""
     try:
         taken, needed = await read_last_backup(database) or (0, None)
@@ -199,7 +202,10 @@ async def read_backup_samples(database: Database, ledger: DomainTokenChain) -> l
         return []
     alive = {entry.id for entry in ledger.installed[0].domain_keys}
     is_restorable = bool(taken) and (needed is None or needed <= alive)
-    return [metrics.LAST_BACKUP_TIME.sample(taken / 1000), metrics.BACKUP_RESTORABLE.sample(is_restorable)]
+    return [
+        metrics.LAST_BACKUP_TIME_METRIC.sample(taken / 1000),
+        metrics.BACKUP_RESTORABLE_METRIC.sample(is_restorable),
+    ]
 
 
 def create_webhooks(urls: Sequence[str], randomness: Randomness, report: EventLogger) -> "list[Webhook]":

@@ -11,10 +11,10 @@ from keystead.core.ports import Buffer, Channel, ChannelHandler
 from keystead.core.protocols import coordination
 from keystead.errors import FormatLevelError, Refusal, RepositoryError, RotationDenied
 from keystead.identifiers import ModuleId
-from keystead.services.coordinator.domain_key_rotation.orders import RotationHandler
-from keystead.services.coordinator.format_levels import FormatLevelManager
+from keystead.services.coordinator.domain_key_rotation.orders import RotationCommandHandler
+from keystead.services.coordinator.format_levels import DataFormatUpgrader
 from keystead.services.coordinator.installation.coordinator import Coordinator
-from keystead.services.coordinator.installation.installer import Installer
+from keystead.services.coordinator.installation.installer import DomainTokenInstaller
 from keystead.services.coordinator.key_maintenance import DamagedKeyRemover
 
 MAX_QUEUED_REQUESTS: Final = 16
@@ -27,10 +27,10 @@ class RequestHandler:
     def __init__(
         self,
         coordinator: Coordinator,
-        installers: Iterable[Installer],
-        rotations: RotationHandler | None = None,
+        installers: Iterable[DomainTokenInstaller],
+        rotations: RotationCommandHandler | None = None,
         discarding: DamagedKeyRemover | None = None,
-        levels: FormatLevelManager | None = None,
+        levels: DataFormatUpgrader | None = None,
     ) -> None:
         """If ``rotations``, ``discarding`` or ``levels`` is None, the corresponding requests are not supported."""
         self._levels = levels
@@ -41,38 +41,40 @@ class RequestHandler:
 
     async def handle(self, request: coordination.Request) -> coordination.Response:
         """Return the response to a request; raises the coordinator's Refusal, or RepositoryError."""
-        if isinstance(request, coordination.FormatLevelStatusRequest | coordination.RaiseFormatLevelRequest):
+        if isinstance(request, coordination.GetFormatLevelRequest | coordination.RaiseFormatLevelRequest):
             return await self._handle_format_level_request(request)
         if self._levels is not None and isinstance(
-            request, coordination.InstallTokenRequest | coordination.AbandonInstallationRequest
+            request, coordination.InstallDomainTokenRequest | coordination.AbandonDomainTokenRequest
         ):
             await self._levels.require_format_level_for_request(request)
         return await self._handle_domain_request(request)
 
     async def _handle_domain_request(self, request: coordination.Request) -> coordination.Response:
         match request:
-            case coordination.InstallTokenRequest():
+            case coordination.InstallDomainTokenRequest():
                 reported = [installer.position for installer in self._installers if installer.position is not None]
-                return coordination.AcceptedResponse(await self._coordinator.install(request, reported))
-            case coordination.AbandonInstallationRequest():
-                return coordination.AcceptedResponse(await self._coordinator.abandon(request.approved))
+                return coordination.AcceptedResponse(await self._coordinator.install_domain_token(request, reported))
+            case coordination.AbandonDomainTokenRequest():
+                return coordination.AcceptedResponse(
+                    await self._coordinator.abandon_token_installation(request.approved)
+                )
             case coordination.DiscardDamagedKeysRequest() if self._discarder is not None:
-                return coordination.AcceptedResponse(await self._discarder.discard(request.approved))
-            case coordination.AwaitInstallationRequest():
+                return coordination.AcceptedResponse(await self._discarder.remove_damaged_key_data(request.approved))
+            case coordination.WaitForDomainVersionRequest():
                 position = await self._coordinator.wait_until_installed(request.version)
                 return coordination.InstalledVersion(position.version, position.hash)
             case coordination.RotationCommandRequest() | coordination.RotationStatusRequest():
                 return await self._handle_rotation_request(request)
             case _:
-                return self.status()
+                return self.build_domain_status()
 
     async def _handle_format_level_request(
-        self, request: coordination.FormatLevelStatusRequest | coordination.RaiseFormatLevelRequest
+        self, request: coordination.GetFormatLevelRequest | coordination.RaiseFormatLevelRequest
     ) -> coordination.FormatLevelStatus:
         if self._levels is None:
             raise FormatLevelError("data format upgrades are not enabled on this coordinator")
         if isinstance(request, coordination.RaiseFormatLevelRequest):
-            return await self._levels.raise_level(request.level)
+            return await self._levels.increase_data_format_level(request.level)
         return await self._levels.read_status()
 
     async def _handle_rotation_request(
@@ -84,11 +86,11 @@ class RequestHandler:
             return await self._rotations.execute_rotation_command(request)
         return await self._rotations.read_status()
 
-    def status(self) -> coordination.DomainStatus:
+    def build_domain_status(self) -> coordination.DomainStatus:
         """Return the status of the domain and its members, including the progress of any pending domain change."""
         ledger = self._coordinator.ledger
         state, position = ledger.installed
-        in_flight = ledger.in_flight
+        in_flight = ledger.installation_in_progress
         reached = {
             installer.greeting.module: self._build_module_status(ModuleId(installer.greeting.module), installer)
             for installer in self._installers
@@ -111,7 +113,9 @@ class RequestHandler:
             None if in_flight is None else in_flight.position.hash,
         )
 
-    def _build_module_status(self, module: ModuleId, installer: Installer | None) -> coordination.ModuleStatus:
+    def _build_module_status(
+        self, module: ModuleId, installer: DomainTokenInstaller | None
+    ) -> coordination.ModuleStatus:
         ledger = self._coordinator.ledger
         # A module that the pending token removes is still a member: that token can be abandoned only with the module's
         # signed consent.
@@ -134,7 +138,7 @@ class RequestHandler:
 
     def _add_installation_progress(self, status: coordination.ModuleStatus) -> coordination.ModuleStatus:
         """Add the module's progress in the current installation to its status."""
-        entry = self._coordinator.ledger.in_flight
+        entry = self._coordinator.ledger.installation_in_progress
         if entry is None:
             return status
         module = ModuleId(status.module)

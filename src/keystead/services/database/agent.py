@@ -12,7 +12,7 @@ from keystead.core import database_hosts
 from keystead.core.database_hosts import POSTGRESQL_PORT
 from keystead.core.domain.state import DomainState
 from keystead.core.ports import Clock, Disk, Network
-from keystead.core.protocols.introductions import DATABASE_CLIENT_USER, DatabaseHostAnnouncement
+from keystead.core.protocols.introductions import POSTGRESQL_USER_NAME, DatabaseHostAnnouncement
 from keystead.core.protocols.monitoring import MonitoringReport
 from keystead.errors import PeerUnavailable, Refusal, RepositoryUnavailable
 from keystead.persistence.database import Queries
@@ -24,13 +24,13 @@ from keystead.services.database.etcd import Etcd
 from keystead.services.database.event_log import EventLog
 from keystead.services.database.grants import PrivilegeManager
 from keystead.services.database.health_monitor import HealthMonitor
-from keystead.services.database.skipped_timelines import SkippedTimelineHistoryFiles
+from keystead.services.database.skipped_timelines import TimelineSkipper
 from keystead.services.database.takeover import TakeoverParticipant
 from keystead.transport.exchange import send_one_request
 
 POLL_INTERVAL_SECONDS: Final = 1.0
 CLEANUP_INTERVAL_SECONDS: Final = 30.0
-_TERMINATE_UNTRUSTED_SESSIONS: Final = """
+_END_SESSIONS_OF_REVOKED_CLIENTS_SQL: Final = """
 SELECT pg_terminate_backend(pid) FROM (
     SELECT pid, usename, substring(client_dn FROM 'O=([0-9a-f]+)') AS signer
     FROM pg_stat_ssl JOIN pg_stat_activity USING (pid) WHERE client_dn IS NOT NULL
@@ -68,7 +68,7 @@ class Agent:
             own.name,
             ClusterStateStore(own.name, self._etcd),
             self._patroni,
-            SkippedTimelineHistoryFiles(folders.own),
+            TimelineSkipper(folders.own),
             log,
             is_fence_stored=lambda: patroni.is_configured_as_fenced(disk.read(files.PATRONI_CONFIG_FILE)),
         )
@@ -121,7 +121,7 @@ class Agent:
                 ",".join(self._clients.list_revoked()),
             )
             with suppress(RepositoryUnavailable):
-                await server.fetch(_TERMINATE_UNTRUSTED_SESSIONS, (signers, DATABASE_CLIENT_USER, revoked))
+                await server.fetch(_END_SESSIONS_OF_REVOKED_CLIENTS_SQL, (signers, POSTGRESQL_USER_NAME, revoked))
             await asyncio.sleep(POLL_INTERVAL_SECONDS)
 
     async def run_stalled_primary_failover(self, server: Queries) -> None:
@@ -160,10 +160,10 @@ class Agent:
             copies = await asyncio.to_thread(
                 former_data.list_old_data_directories, self._folders.own / files.OLD_DATA_DIRECTORY
             )
-            expired = former_data.select_expired_directories(
+            expired = former_data.select_expired_data_directories(
                 copies, clock.now(), shutil.disk_usage(self._folders.own).total
             )
-            if expired and not await _may_have_lost_changes(server):
+            if expired and not await _is_data_loss_suspected(server):
                 for copy in expired:
                     await asyncio.to_thread(shutil.rmtree, copy.path, ignore_errors=True)
                     self._log.info("former_data_removed", path=str(copy.path))
@@ -261,7 +261,9 @@ class Agent:
         """
         servers = b"".join(host.server_certificate for host in self._all_hosts)
         if _write_if_changed(
-            self._disk, files.CLIENT_CERTIFICATES_FILE, servers + b"".join(self._clients.list_trusted(self._all_hosts))
+            self._disk,
+            files.CLIENT_CERTIFICATES_FILE,
+            servers + b"".join(self._clients.list_certificates_to_trust(self._all_hosts)),
         ):
             self._is_reloaded = False
         return _write_if_changed(self._public, files.SERVER_CERTIFICATES_FILE, servers)
@@ -288,7 +290,7 @@ class Agent:
         _write_if_changed(self._public, files.SERVER_ADDRESSES_FILE, addresses.encode())
 
 
-async def _may_have_lost_changes(server: Queries) -> bool:
+async def _is_data_loss_suspected(server: Queries) -> bool:
     """Return True if this host's database reports an unresolved data loss. Also return True if the query fails."""
     try:
         ((has_table,),) = await server.fetch("SELECT to_regclass('lost_changes') IS NOT NULL")

@@ -61,10 +61,10 @@ class ClientCertificates:
         self._folders = folders
         self._disk, self._public = disk, public
         self._log = log
-        stored = disk.read(files.CLIENT_RECORDS_FILE)
+        stored = disk.read(files.SERVICE_CERTIFICATES_BY_HOST_FILE)
         self._records = {} if stored is None else msgspec.msgpack.decode(stored, type=dict[str, HostCertificatesRecord])
 
-    def list_trusted(self, hosts: Sequence[DatabaseHostAnnouncement]) -> list[bytes]:
+    def list_certificates_to_trust(self, hosts: Sequence[DatabaseHostAnnouncement]) -> list[bytes]:
         """Return the client certificates that PostgreSQL must accept."""
         trusted = []
         for host in hosts:
@@ -99,7 +99,7 @@ class ClientCertificates:
             await etcd.put(f"{_ETCD_KEY_PREFIX}{signer}", encoded)
         records = self._merge_records(published, hosts)
         if records != self._records:
-            self._disk.write(files.CLIENT_RECORDS_FILE, msgspec.msgpack.encode(records))
+            self._disk.write(files.SERVICE_CERTIFICATES_BY_HOST_FILE, msgspec.msgpack.encode(records))
             self._records = records
 
     def uses_per_service_certificates(self) -> bool:
@@ -107,7 +107,7 @@ class ClientCertificates:
 
         The switch cannot be undone.
         """
-        return self._public.read(service_users.SERVICE_USERS_ACTIVE_MARKER_FILE) is not None
+        return self._public.read(service_users.FLAG_FILE_FOR_PER_SERVICE_USERS) is not None
 
     def activate_if_accepted_by_all_hosts(self, serving: Collection[DatabaseHostAnnouncement]) -> None:
         """Switch this host to one client certificate per service, once the servers trust those certificates.
@@ -115,11 +115,14 @@ class ClientCertificates:
         ``serving`` lists the hosts whose database servers must trust them: those that are reachable and up to date.
         """
         own_record = self._records.get(self._own.signer.hex())
-        if own_record is None or not own_record.certificates.keys() >= service_users.REQUIRED_DATABASE_SERVICES:
+        if (
+            own_record is None
+            or not own_record.certificates.keys() >= service_users.SERVICES_THAT_ALWAYS_NEED_DATABASE_USER
+        ):
             return
         records = [self._records.get(host.signer.hex()) for host in serving]
         if all(record is not None and own_record.digest in record.admitted for record in records):
-            self._public.write(service_users.SERVICE_USERS_ACTIVE_MARKER_FILE, b"")
+            self._public.write(service_users.FLAG_FILE_FOR_PER_SERVICE_USERS, b"")
             self._log.info("service_users_activated")
 
     def _merge_records(

@@ -18,7 +18,7 @@ _FAILOVER_ETCD_KEY: Final = "/service/keystead/failover"
 _TIMELINE_HISTORY_ETCD_KEY: Final = "/service/keystead/history"
 _MEMBERS_ETCD_PREFIX: Final = "/service/keystead/members/"
 _VOTES_ETCD_PREFIX: Final = "/keystead/takeover/votes/"
-_RESERVED_TIMELINE_ETCD_KEY: Final = "/keystead/takeover/timeline"
+_ETCD_KEY_FOR_NEW_PRIMARY_TIMELINE: Final = "/keystead/takeover/timeline"
 
 
 class _PatroniSyncState(msgspec.Struct, frozen=True):
@@ -93,7 +93,7 @@ class EtcdSnapshot:
         ]
         return max(
             [
-                self.decode(_RESERVED_TIMELINE_ETCD_KEY, int) or 0,
+                self.decode(_ETCD_KEY_FOR_NEW_PRIMARY_TIMELINE, int) or 0,
                 *(vote.timeline for vote in self.state.votes.values()),
                 *(member.timeline or 0 for member in members),
                 *(
@@ -137,7 +137,7 @@ class ClusterStateStore:
         # vote's compare-and-swap could match.
         await self._etcd.put(_VOTES_ETCD_PREFIX + self._host, b"")
 
-    async def take_over(self, snapshot: EtcdSnapshot, voters: Collection[str], new_timeline: int) -> bool:
+    async def try_to_become_primary(self, snapshot: EtcdSnapshot, voters: Collection[str], new_timeline: int) -> bool:
         """Give the leader key to this host's Patroni, which then promotes its server; return whether that was done.
 
         The write is a compare-and-swap against ``snapshot``, an earlier read of etcd. It fails if the leader, the
@@ -157,6 +157,6 @@ class ClusterStateStore:
             EtcdKeyValue(_LEADER_ETCD_KEY.encode(), self._host.encode(), lease=lease),
             # The former primary updates this key only by compare-and-swap, so it can no longer name a standby.
             EtcdKeyValue(_SYNC_STATE_ETCD_KEY.encode(), msgspec.json.encode(_PatroniSyncState(leader=self._host))),
-            EtcdKeyValue(_RESERVED_TIMELINE_ETCD_KEY.encode(), msgspec.json.encode(new_timeline)),
+            EtcdKeyValue(_ETCD_KEY_FOR_NEW_PRIMARY_TIMELINE.encode(), msgspec.json.encode(new_timeline)),
         ]
         return await self._etcd.put_if_unchanged(snapshot.get_revisions(keys), entries)

@@ -25,7 +25,7 @@ _STOP_TIMEOUT_SECONDS: Final = 2.0
 """Enough for etcd to transfer its leadership. Then it only waits for clients to leave, which Patroni never does."""
 
 
-class _ClientApiMember(msgspec.Struct, frozen=True):
+class _EtcdMemberFromClientApi(msgspec.Struct, frozen=True):
     """A member in the format of etcd's client API."""
 
     id: int = msgspec.field(name="ID")
@@ -34,19 +34,19 @@ class _ClientApiMember(msgspec.Struct, frozen=True):
     is_learner: bool = msgspec.field(name="isLearner", default=False)
 
     @property
-    def member(self) -> EtcdMember:
+    def as_etcd_member(self) -> EtcdMember:
         """This entry from etcd's JSON response, converted to Keystead's own ``EtcdMember`` type."""
         return EtcdMember(self.id, self.name, ",".join(self.urls), self.is_learner)
 
 
-class _PeerApiMember(_ClientApiMember, frozen=True):
+class _EtcdMemberFromPeerApi(_EtcdMemberFromClientApi, frozen=True):
     """A member in the format of etcd's peer API."""
 
     id: int = msgspec.field(name="id")
 
 
 class _MemberListResponse(msgspec.Struct, frozen=True):
-    members: list[_ClientApiMember]
+    members: list[_EtcdMemberFromClientApi]
 
 
 class EtcdKeyValue(msgspec.Struct, frozen=True):
@@ -125,7 +125,7 @@ class Etcd:
         if self._was_started_alone:  # otherwise an operator has just created the file, for the next start
             (self._folders.own / FORCE_NEW_CLUSTER_MARKER_FILE).unlink(missing_ok=True)
             self._was_started_alone = False
-        return [entry.member for entry in response.members]
+        return [entry.as_etcd_member for entry in response.members]
 
     async def change_membership(self, step: MembershipChange) -> None:
         """Add, promote or remove a member of the etcd cluster.
@@ -177,7 +177,10 @@ class Etcd:
                 other.address, ETCD_PORT, other.server_certificate, folders.certificate, folders.private_key_path
             )
             with suppress(PeerUnavailable):
-                members = [entry.member for entry in await peer.request_json("GET", "/members", list[_PeerApiMember])]
+                members = [
+                    entry.as_etcd_member
+                    for entry in await peer.request_json("GET", "/members", list[_EtcdMemberFromPeerApi])
+                ]
                 # Join only as a member that has never run, which is one without a name. A member that has run before
                 # and lost its data could vote twice in one election.
                 if any(entry.belongs_to(self._own) and not entry.name for entry in members):

@@ -8,7 +8,7 @@ import msgspec
 from keystead.core.database_hosts import VerifiedDatabaseHost
 from keystead.core.ports import Disk
 
-HOST_ANNOUNCEMENT_FILE: Final = "introduction"
+OWN_ADDRESS_AND_CERTIFICATES_FILE: Final = "introduction"
 SERVER_CERTIFICATE_FILE: Final = "server.pem"
 SERVER_PRIVATE_KEY_FILE: Final = "server.key"
 FORCE_NEW_CLUSTER_MARKER_FILE: Final = "alone"
@@ -17,7 +17,7 @@ ACCEPTED_HOSTS_FILE: Final = "hosts"
 """The other hosts that the agent has accepted."""
 CLIENT_CERTIFICATES_FILE: Final = "clients.pem"
 """The certificates that PostgreSQL accepts."""
-CLIENT_RECORDS_FILE: Final = "client-records"
+SERVICE_CERTIFICATES_BY_HOST_FILE: Final = "client-records"
 """The record that each host has published about the certificates of its services."""
 HOST_REMOVED_MARKER_FILE: Final = "host-removed"
 """Empty file that exists from the removal of a host until one of the others is a synchronous standby."""

@@ -17,9 +17,9 @@ import msgspec
 RETENTION_DAYS: Final = 7
 MAX_OLD_DATA_DIRECTORIES: Final = 10
 MAX_DISK_FRACTION: Final = 0.25
-_RETENTION_MS: Final = RETENTION_DAYS * 24 * 3600 * 1000
+_OLD_DATA_DIRECTORY_RETENTION_MS: Final = RETENTION_DAYS * 24 * 3600 * 1000
 _DIRECTORY_TIMESTAMP_FORMAT: Final = "%Y%m%dT%H%M%S.%fZ"
-_DIRECTORY_NAME_PATTERN: Final = re.compile(r"[0-9]{8}T[0-9]{6}\.[0-9]{6}Z")
+_OLD_DATA_DIRECTORY_NAME_PATTERN: Final = re.compile(r"[0-9]{8}T[0-9]{6}\.[0-9]{6}Z")
 
 
 class OldDataDirectory(msgspec.Struct, frozen=True):
@@ -40,7 +40,7 @@ def list_old_data_directory_paths(folder: Path) -> list[Path]:
 
     A directory that an operator has renamed is not listed, and is therefore never deleted.
     """
-    return sorted(path for path in folder.glob("*") if _DIRECTORY_NAME_PATTERN.fullmatch(path.name))
+    return sorted(path for path in folder.glob("*") if _OLD_DATA_DIRECTORY_NAME_PATTERN.fullmatch(path.name))
 
 
 def list_old_data_directories(folder: Path) -> list[OldDataDirectory]:
@@ -49,11 +49,11 @@ def list_old_data_directories(folder: Path) -> list[OldDataDirectory]:
     for path in list_old_data_directory_paths(folder):
         with suppress(ValueError):
             time = datetime.strptime(path.name, _DIRECTORY_TIMESTAMP_FORMAT).replace(tzinfo=UTC)
-            copies.append(OldDataDirectory(path, round(time.timestamp() * 1000), measure_size(path)))
+            copies.append(OldDataDirectory(path, round(time.timestamp() * 1000), measure_directory_size(path)))
     return copies
 
 
-def measure_size(directory: Path) -> int:
+def measure_directory_size(directory: Path) -> int:
     """Return the total size in bytes of all files below a directory; 0 if the directory does not exist."""
     size = 0
     for parent, _, names in os.walk(directory):
@@ -63,14 +63,16 @@ def measure_size(directory: Path) -> int:
     return size
 
 
-def select_expired_directories(
+def select_expired_data_directories(
     copies: Sequence[OldDataDirectory], now_ms: int, disk_bytes: int
 ) -> list[OldDataDirectory]:
     """Return the old PostgreSQL data directories that exceed the limits on age, number or total size.
 
     ``copies`` lists all old data directories, oldest first. The newest directory expires only by age.
     """
-    kept = [copy for copy in copies if now_ms - copy.set_aside_at_ms < _RETENTION_MS][-MAX_OLD_DATA_DIRECTORIES:]
+    kept = [copy for copy in copies if now_ms - copy.set_aside_at_ms < _OLD_DATA_DIRECTORY_RETENTION_MS][
+        -MAX_OLD_DATA_DIRECTORIES:
+    ]
     while len(kept) > 1 and sum(copy.size_bytes for copy in kept) > MAX_DISK_FRACTION * disk_bytes:
         del kept[0]
     return [copy for copy in copies if copy not in kept]

@@ -51,10 +51,12 @@ class HealthMonitor:
             yield metrics.DATABASE_SERVER_STATE_METRIC.sample(1, host, standing)
         for host, status in self.statuses.items():
             version = status.patroni.version
-            yield metrics.PATRONI_VERSION_SAFE_METRIC.sample(database_health.is_safe_patroni(version), host, version)
+            yield metrics.PATRONI_SAFE_FOR_FAILOVER_METRIC.sample(
+                database_health.is_patroni_version_failover_safe(version), host, version
+            )
         for host, disk in self._disks.items():
-            yield metrics.DATABASE_DISK_FREE.sample(disk.free_bytes, host)
-            yield metrics.OLD_DATA_DIRECTORIES_GAUGE.sample(disk.former_copies, host)
+            yield metrics.DATABASE_DISK_FREE_BYTES_METRIC.sample(disk.free_bytes, host)
+            yield metrics.OLD_DATA_DIRECTORIES_METRIC.sample(disk.former_copies, host)
 
     def measure_disk(self) -> DiskStatus:
         """Return the state of this host's disk."""

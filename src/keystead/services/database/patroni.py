@@ -11,7 +11,7 @@ import msgspec
 from keystead.core.database_health import PatroniTags, ServerStatus
 from keystead.core.database_hosts import LOCAL_ETCD_PORT, PATRONI_PORT, POSTGRESQL_PORT
 from keystead.core.protocols.introductions import (
-    DATABASE_CLIENT_USER,
+    POSTGRESQL_USER_NAME,
     SERVER_CERTIFICATE_COMMON_NAME,
     DatabaseHostAnnouncement,
 )
@@ -19,7 +19,7 @@ from keystead.errors import PeerUnavailable
 from keystead.persistence import service_users
 from keystead.services.database.files import CLIENT_CERTIFICATES_FILE, DATA_DIRECTORY, DatabaseDirectories
 from keystead.services.database.json_client import LOOPBACK, JsonClient
-from keystead.services.database.skipped_timelines import SkippedTimelineHistoryFiles
+from keystead.services.database.skipped_timelines import TimelineSkipper
 
 PATRONI_EXECUTABLE: Final = "/opt/keystead-patroni/bin/patroni"
 SUPERUSER: Final = "postgres"
@@ -27,8 +27,8 @@ READER_USER: Final = service_users.format_user_name("cryptography")
 """The database user under which the agent reads the key repository."""
 _REPLICATION_USER: Final = "replicator"
 _BOOTSTRAP_STATEMENTS: Final = (
-    f"CREATE USER {DATABASE_CLIENT_USER} IN ROLE pg_monitor",
-    f"CREATE DATABASE keystead OWNER {DATABASE_CLIENT_USER} TEMPLATE template0",
+    f"CREATE USER {POSTGRESQL_USER_NAME} IN ROLE pg_monitor",
+    f"CREATE DATABASE keystead OWNER {POSTGRESQL_USER_NAME} TEMPLATE template0",
 )
 _CLUSTER_DEFAULTS: Final = {
     "ttl": 20,  # seconds until others take over from a host that has vanished; Patroni accepts no less
@@ -138,7 +138,7 @@ def _build_postgresql_section(own: DatabaseHostAnnouncement, folders: DatabaseDi
         "sslcert": folders.certificate,
         "sslkey": folders.private_key_path,
     }
-    clients = [DATABASE_CLIENT_USER, *map(service_users.format_user_name, service_users.DATABASE_SERVICES)]
+    clients = [POSTGRESQL_USER_NAME, *map(service_users.format_user_name, service_users.DATABASE_SERVICES)]
     return {
         "listen": f"0.0.0.0:{POSTGRESQL_PORT}",
         "connect_address": f"{own.address}:{POSTGRESQL_PORT}",
@@ -152,7 +152,7 @@ def _build_postgresql_section(own: DatabaseHostAnnouncement, folders: DatabaseDi
         "remove_data_directory_on_diverged_timelines": True,
         "create_replica_methods": ["keystead"],
         "keystead": {"command": shlex.join(_CLONE_COMMAND), "keep_data": True, "programs": str(folders.programs)},
-        "pre_promote": SkippedTimelineHistoryFiles(folders.own).build_pre_promote_command(),
+        "pre_promote": TimelineSkipper(folders.own).build_pre_promote_command(),
         "use_unix_socket": True,
         "use_unix_socket_repl": True,
         "authentication": {

@@ -22,7 +22,7 @@ _COPY_MISSING_HISTORY_SCRIPT: Final = (
 )
 
 
-class SkippedTimelineHistoryFiles:
+class TimelineSkipper:
     """The placeholder history files of this host's server. Methods that change files raise OSError."""
 
     def __init__(self, server_directory: Path) -> None:
@@ -39,7 +39,7 @@ class SkippedTimelineHistoryFiles:
             ["/bin/sh", "-c", _COPY_MISSING_HISTORY_SCRIPT, str(self._staging_directory), str(self._wal_directory)]
         )
 
-    def stage(self, first: int, last: int) -> None:
+    def prepare_placeholder_files(self, first: int, last: int) -> None:
         """Write placeholder history files, so that the next promotion skips the timelines ``first`` to ``last``.
 
         Both ends are included. The files are synced to disk, in a staging directory outside ``pg_wal``.
@@ -55,7 +55,7 @@ class SkippedTimelineHistoryFiles:
             finally:
                 os.close(descriptor)
 
-    def clear_staged(self) -> None:
+    def clear_staging_directory(self) -> None:
         """Delete the placeholder timeline history files that were prepared for a promotion.
 
         Call this once the server has been promoted, or follows another primary.

@@ -24,12 +24,12 @@ from keystead.persistence.database import Queries
 from keystead.services.database.cluster_records import ClusterStateStore, EtcdSnapshot
 from keystead.services.database.event_log import EventLog
 from keystead.services.database.patroni import Patroni
-from keystead.services.database.skipped_timelines import SkippedTimelineHistoryFiles
+from keystead.services.database.skipped_timelines import TimelineSkipper
 
 POLL_INTERVAL_SECONDS: Final = 1.0
 POLLS_BEFORE_FENCING: Final = 10
 """Polls before a stalled standby stops streaming and votes. An ordinary failover or reconnection takes less time."""
-MAX_FENCED_POLLS: Final = 30
+MAX_POLLS_WAITING_FOR_FAILOVER: Final = 30
 """After this many polls without a takeover, a standby tries to stream again: another standby may never vote."""
 _STOPPED_STATES: Final = frozenset({"stopped", "crashed", "start failed"})
 _SELECT_FINAL_WAL_POSITION: Final = """
@@ -49,7 +49,7 @@ class TakeoverParticipant:
         host: str,
         records: ClusterStateStore,
         patroni: Patroni,
-        timelines: SkippedTimelineHistoryFiles,
+        timelines: TimelineSkipper,
         log: EventLog,
         *,
         is_fence_stored: Callable[[], bool],
@@ -90,7 +90,7 @@ class TakeoverParticipant:
         own = statuses.get(self._host)
         if not self.is_fenced and own is not None and (own.is_primary or own.replication_state == "streaming"):
             self._stalled_polls = 0
-            self._timelines.clear_staged()
+            self._timelines.clear_staging_directory()
             return
         # The status is fetched again because a server that has started meanwhile may be about to be promoted.
         if own is not None and not own.is_running and (await self._patroni.fetch_status()).state in _STOPPED_STATES:
@@ -100,7 +100,9 @@ class TakeoverParticipant:
         voters = list_voters(state, hosts, statuses)
         is_stalled = self._host in voters and state.sync_revision == self._sync_revision
         self._sync_revision = state.sync_revision
-        self._stalled_polls = (self._stalled_polls + 1) % (POLLS_BEFORE_FENCING + MAX_FENCED_POLLS) if is_stalled else 0
+        self._stalled_polls = (
+            (self._stalled_polls + 1) % (POLLS_BEFORE_FENCING + MAX_POLLS_WAITING_FOR_FAILOVER) if is_stalled else 0
+        )
         if self._stalled_polls >= POLLS_BEFORE_FENCING:
             self.is_fenced = True
             if await self._vote(snapshot, server) and choose_standby_to_promote(state, voters, statuses) == self._host:
@@ -118,7 +120,7 @@ class TakeoverParticipant:
         whether ``snapshot``, the last read of etcd, already contains this standby's position.
         """
         previous, self._previous_vote = self._previous_vote, None
-        vote = self._previous_vote = await self._prepare_vote(snapshot.state.sync_revision, server)
+        vote = self._previous_vote = await self._build_failover_vote(snapshot.state.sync_revision, server)
         # Between two polls PostgreSQL has read its log directory again, so a position that has not moved is final.
         if vote is None or vote != previous:
             return False
@@ -127,7 +129,7 @@ class TakeoverParticipant:
         await self._records.cast_vote(snapshot, vote)
         return False
 
-    async def _prepare_vote(self, sync_revision: int, server: Queries) -> TakeoverVote | None:
+    async def _build_failover_vote(self, sync_revision: int, server: Queries) -> TakeoverVote | None:
         """Return this server's final WAL position; None while it could still stream from the primary."""
         rows = await server.fetch(_SELECT_FINAL_WAL_POSITION)
         status = await self._patroni.fetch_status()
@@ -144,6 +146,6 @@ class TakeoverParticipant:
     async def _take_over(self, snapshot: EtcdSnapshot, voters: Collection[str]) -> None:
         state = snapshot.state
         last_skipped = snapshot.find_highest_timeline() + TIMELINES_SKIPPED_ON_PROMOTION
-        self._timelines.stage(state.votes[self._host].timeline + 1, last_skipped)
-        if await self._records.take_over(snapshot, voters, last_skipped + 1):
+        self._timelines.prepare_placeholder_files(state.votes[self._host].timeline + 1, last_skipped)
+        if await self._records.try_to_become_primary(snapshot, voters, last_skipped + 1):
             self._log.log_throttled("warning", "standby_taking_over", former_primary=state.last_primary, voters=voters)

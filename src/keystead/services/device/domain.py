@@ -32,8 +32,8 @@ class DomainTracker:
         state, known_hash = self._refresh()
         if domain_token.hash_token(token) == known_hash:
             return
-        successor = succession.verify_next_token(state, known_hash, token, None)
-        promise.require_install_promises(state, known_hash, successor, promises)
+        successor = succession.verify_next_domain_token(state, known_hash, token, None)
+        promise.require_promises_to_install_domain_token(state, known_hash, successor, promises)
         self._newest = successor.state, successor.hash
 
     def get_device_key(self, module: ModuleId) -> bytes:

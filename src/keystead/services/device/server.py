@@ -12,7 +12,7 @@ from keystead.services.device.domain import DomainTracker
 from keystead.services.device.token import KeyObject, Pkcs11Token
 
 
-class OpenKeyHandle(NamedTuple):
+class LoadedKey(NamedTuple):
     """A key that the module has opened."""
 
     key: KeyObject
@@ -29,7 +29,7 @@ class DeviceConnection(ChannelHandler):
         self._domain = domain
         self._report = report
         self._channel: Channel | None = None
-        self._keys: dict[int, OpenKeyHandle] = {}
+        self._keys: dict[int, LoadedKey] = {}
         self._handles = count()
 
     def on_channel_open(self, channel: Channel) -> None:
@@ -58,7 +58,7 @@ class DeviceConnection(ChannelHandler):
         """Close all open keys."""
         self._channel = None
         for handle in list(self._keys):
-            self.close_key(device.CloseKeyRequest(handle))
+            self.close_key(device.ReleaseKeyHandleRequest(handle))
 
     def list_root_secrets(self, _: device.ListRootSecretsRequest) -> device.ListRootSecretsResponse:
         """Return the generation numbers of the root secrets in the HSM, which encrypt the module's state file."""
@@ -82,11 +82,11 @@ class DeviceConnection(ChannelHandler):
         """Compute an HMAC with a key that the module has loaded on this connection."""
         return device.MacResponse(self._token.compute_mac(self._get_open_key(request.key).key, request.message))
 
-    def close_key(self, request: device.CloseKeyRequest) -> device.SuccessResponse:
+    def close_key(self, request: device.ReleaseKeyHandleRequest) -> device.SuccessResponse:
         """Close a key handle. A domain or customer key is removed from the HSM; a root secret stays."""
         closed = self._keys.pop(request.key, None)
         if closed is not None and closed.is_shared:
-            self._token.discard(closed.key)
+            self._token.destroy_unwrapped_key(closed.key)
         return device.SuccessResponse()
 
     def read_public_key(self, _: device.ReadPublicKeyRequest) -> device.ReadPublicKeyResponse:
@@ -95,44 +95,44 @@ class DeviceConnection(ChannelHandler):
 
     def unwrap_key(self, request: device.UnwrapKeyRequest) -> device.KeyHandleResponse:
         """Unwrap a key inside the device, and return a handle to it."""
-        self._require_domain()
+        self._require_domain_tracker()
         return self._register_key(self._token.unwrap(request.wrapped, request.name), is_shared=True)
 
     def generate_key(self, request: device.GenerateKeyRequest) -> device.GenerateKeyResponse:
         """Generate a key."""
-        self._require_domain()
+        self._require_domain_tracker()
         key = self._token.generate(request.name)
         try:
             wrapped = self._token.wrap(key, self._token.get_public_key())
         except Exception:
-            self._token.discard(key)
+            self._token.destroy_unwrapped_key(key)
             raise
         return device.GenerateKeyResponse(self._register_key(key, is_shared=True).key, wrapped)
 
     def wrap_key(self, request: device.WrapKeyRequest) -> device.WrapKeyResponse:
         """Wrap a key for the HSM of another security module in the domain."""
-        modulus = self._require_domain().get_device_key(ModuleId(request.member))
+        modulus = self._require_domain_tracker().get_device_key(ModuleId(request.member))
         open_key = self._get_open_key(request.key)
         if not open_key.is_shared:
             raise FormatError("a module's root secret cannot be wrapped for other members of the domain")
         return device.WrapKeyResponse(self._token.wrap(open_key.key, modulus))
 
-    def accept_domain_token(self, request: device.PresentDomainTokenRequest) -> device.SuccessResponse:
+    def update_domain_members(self, request: device.SetDomainTokenRequest) -> device.SuccessResponse:
         """Update the list of modules that keys may be wrapped for, after verifying the new domain token."""
-        self._require_domain().accept_token(request.token, request.promises)
+        self._require_domain_tracker().accept_token(request.token, request.promises)
         return device.SuccessResponse()
 
-    def _require_domain(self) -> DomainTracker:
+    def _require_domain_tracker(self) -> DomainTracker:
         if self._domain is None:
             raise DeviceUnavailable("the device service is not configured for domain keys")
         return self._domain
 
     def _register_key(self, key: KeyObject, *, is_shared: bool) -> device.KeyHandleResponse:
         handle = next(self._handles)
-        self._keys[handle] = OpenKeyHandle(key, is_shared)
+        self._keys[handle] = LoadedKey(key, is_shared)
         return device.KeyHandleResponse(handle)
 
-    def _get_open_key(self, handle: int) -> OpenKeyHandle:
+    def _get_open_key(self, handle: int) -> LoadedKey:
         if handle not in self._keys:
             raise FormatError("the key is not open on this connection")
         return self._keys[handle]
@@ -144,10 +144,10 @@ _HANDLERS: Final[Mapping[type[device.Request], Callable[[DeviceConnection, Any],
     device.DestroyRootSecretRequest: DeviceConnection.destroy_root_secret,
     device.OpenRootSecretRequest: DeviceConnection.open_root_secret,
     device.ComputeMacRequest: DeviceConnection.compute_mac,
-    device.CloseKeyRequest: DeviceConnection.close_key,
+    device.ReleaseKeyHandleRequest: DeviceConnection.close_key,
     device.ReadPublicKeyRequest: DeviceConnection.read_public_key,
     device.UnwrapKeyRequest: DeviceConnection.unwrap_key,
     device.GenerateKeyRequest: DeviceConnection.generate_key,
     device.WrapKeyRequest: DeviceConnection.wrap_key,
-    device.PresentDomainTokenRequest: DeviceConnection.accept_domain_token,
+    device.SetDomainTokenRequest: DeviceConnection.update_domain_members,
 }

@@ -36,7 +36,7 @@ _FORBIDDEN_KEY_USAGE_ATTRIBUTES: Final = (
     Attribute.DERIVE,
 )
 """No secret may allow these uses. ``DERIVE`` could extract parts of it."""
-_TEMPLATE_VARIANTS: Final[tuple[Template, ...]] = (
+_VENDOR_SPECIFIC_KEY_ATTRIBUTES: Final[tuple[Template, ...]] = (
     {},
     # AWS CloudHSM rejects attributes that a generic secret cannot have, even if they are false.
     dict.fromkeys((*_FORBIDDEN_KEY_USAGE_ATTRIBUTES, Attribute.VERIFY), DEFAULT),
@@ -44,7 +44,7 @@ _TEMPLATE_VARIANTS: Final[tuple[Template, ...]] = (
     {Attribute.KEY_TYPE: KeyType.SHA512_HMAC, Attribute.VALUE_LEN: DEFAULT},
 )
 """Vendor-specific overrides of a secret's template, tried in order. ``DEFAULT`` omits an attribute."""
-_TEMPLATE_ERRORS: Final = (
+_INVALID_KEY_ATTRIBUTE_ERRORS: Final = (
     exceptions.AttributeTypeInvalid,
     exceptions.AttributeValueInvalid,
     exceptions.TemplateIncomplete,
@@ -162,7 +162,7 @@ class Pkcs11Token:
         def unwrap(session: Session) -> KeyObject:
             private: Any = session.get_key(object_class=ObjectClass.PRIVATE_KEY, label=self._key_pair_label)
             try:
-                return _create_with_accepted_template(
+                return _create_key_with_supported_attributes(
                     lambda variant: private.unwrap_key(
                         ObjectClass.SECRET_KEY,
                         KeyType.GENERIC_SECRET,
@@ -210,7 +210,7 @@ class Pkcs11Token:
 
         return self._run(wrap)
 
-    def discard(self, key: KeyObject) -> None:
+    def destroy_unwrapped_key(self, key: KeyObject) -> None:
         """Destroy a key in the device. Its wrapped copies are stored elsewhere."""
         with suppress(DeviceUnavailable, OperatorError, PeerUnavailable):  # the key ended with the session
             self._run(lambda _: key.destroy())
@@ -304,7 +304,7 @@ class Pkcs11Token:
 
 
 def _generate_secret(session: Session, name: str, template: Template, *, store: bool) -> KeyObject:
-    return _create_with_accepted_template(
+    return _create_key_with_supported_attributes(
         lambda variant: session.generate_key(
             KeyType.GENERIC_SECRET,
             ROOT_SECRET_BITS,
@@ -317,15 +317,15 @@ def _generate_secret(session: Session, name: str, template: Template, *, store: 
     )
 
 
-def _create_with_accepted_template(make: Callable[[Template], Any]) -> KeyObject:
+def _create_key_with_supported_attributes(make: Callable[[Template], Any]) -> KeyObject:
     """Create a secret with the first template variant that the device accepts.
 
     Raises the last error if it accepts none.
     """
-    for variant in _TEMPLATE_VARIANTS[:-1]:
-        with suppress(*_TEMPLATE_ERRORS):
+    for variant in _VENDOR_SPECIFIC_KEY_ATTRIBUTES[:-1]:
+        with suppress(*_INVALID_KEY_ATTRIBUTE_ERRORS):
             return _require_key_restricted_to_mac(make(variant))
-    return _require_key_restricted_to_mac(make(_TEMPLATE_VARIANTS[-1]))
+    return _require_key_restricted_to_mac(make(_VENDOR_SPECIFIC_KEY_ATTRIBUTES[-1]))
 
 
 def _require_key_restricted_to_mac(key: Any) -> KeyObject:  # noqa: ANN401 - its class depends on its attributes

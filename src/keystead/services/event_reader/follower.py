@@ -14,10 +14,10 @@ from keystead.core.audit.archiving import (
 from keystead.core.audit.blocks import (
     DIGEST_BYTES,
     INITIAL_CHAIN_DIGEST,
-    AccountBlock,
     AccountHashChainHeadsBlock,
     ModuleAuditFileHeader,
     RecordBlock,
+    RecordsByAccountBlock,
     read_block,
 )
 from keystead.core.ports import Clock, Network
@@ -53,7 +53,7 @@ class TrailFollower:
         self.complete_until_ms = 0
         """The Unix time at which the index last had everything that the module had written."""
 
-    async def fetch_signed_account_chain_head(self, account: str) -> bytes:
+    async def fetch_signed_end_of_audit_trail(self, account: str) -> bytes:
         """Ask the security module which audit record is an account's latest, and return the signed response.
 
         Raises PeerUnavailable or Refusal.
@@ -105,10 +105,10 @@ class TrailFollower:
         """Continue from the position that the index has stored for a module."""
         stored = self._index.get_position(module)
         if stored is None:
-            self._index.reset_module(module, _INITIAL_POSITION)
+            self._index.restart_indexing_for_module(module, _INITIAL_POSITION)
         self.module, self._position, self._incomplete_block = module, stored or _INITIAL_POSITION, b""
         self._accounts = AccountHashChainTracker(
-            2, self._index.get_account_hash_chain_heads(module) if self._position.part == 1 else {}
+            2, self._index.get_last_record_of_each_account(module) if self._position.part == 1 else {}
         )
         self._is_indexed = True
 
@@ -118,7 +118,7 @@ class TrailFollower:
             self._report("events_indexed_again", module=response.module.hex(), part=self._position.part)
         self._position, self._incomplete_block = TrailPosition(response.first, 0, b""), b""
         self._accounts = AccountHashChainTracker(2, {})
-        self._index.reset_module(response.module, self._position)
+        self._index.restart_indexing_for_module(response.module, self._position)
         self._is_indexed = True
 
     def _index_blocks(self, response: LiveAuditFileChunk, written: bytes) -> None:
@@ -137,7 +137,7 @@ class TrailFollower:
                     has_earlier = block.uses > 0
                 case AccountHashChainHeadsBlock():
                     self._check_account_chain_heads(response.module, block)
-                case AccountBlock():
+                case RecordsByAccountBlock():
                     records += block.accounts
                 case RecordBlock() if position.part == 1:
                     records += self._split_by_account(block)
@@ -153,7 +153,7 @@ class TrailFollower:
         """Return a block's audit records, grouped by account."""
         block = self._accounts.build_block(frame)
         self._accounts.commit_block(0)
-        return block.accounts if isinstance(block, AccountBlock) else ()
+        return block.accounts if isinstance(block, RecordsByAccountBlock) else ()
 
     def _check_account_chain_heads(self, module: ModuleId, listed: AccountHashChainHeadsBlock) -> None:
         """Discard the module's indexed events if this reader's per-account hash chains differ from the module's.
@@ -162,5 +162,5 @@ class TrailFollower:
         results differ if they started from different sets of files.
         """
         if self._accounts.ends and self._accounts.ends != listed.ends:
-            self._index.reset_module(module, self._position)
+            self._index.restart_indexing_for_module(module, self._position)
         self._accounts = AccountHashChainTracker(2, {})

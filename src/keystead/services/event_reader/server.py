@@ -10,9 +10,14 @@ from keystead.core.audit.archiving import RetentionPolicy
 from keystead.core.audit.blocks import ACCOUNT_RECORDS_CODEC, AccountRecords
 from keystead.core.audit.lookup import filter_by_attribute
 from keystead.core.domain.state import DomainState
-from keystead.core.metrics import EVENT_INDEX_LAG, Sample
+from keystead.core.metrics import EVENT_INDEX_LAG_METRIC, Sample
 from keystead.core.ports import Clock, Network
-from keystead.core.protocols.event_counts import COUNT_AUTHORIZATION_CODEC, COUNTS_CODEC, AuditTrailCounts, CountQuery
+from keystead.core.protocols.event_counts import (
+    AUDIT_EVENT_COUNTS_CODEC,
+    AUTHORIZED_QUERY_CODEC,
+    AuditTrailCounts,
+    CountQuery,
+)
 from keystead.core.protocols.event_lookup import (
     LOOKUP_AUTHORIZATION_CODEC,
     RESPONSE_CODEC,
@@ -66,7 +71,7 @@ class EventReader:
         """Return a metric sample of how far the index lags behind."""
         now = self._clock.now()
         followed = [follower.complete_until_ms for follower in self._followers.values() if follower.complete_until_ms]
-        yield EVENT_INDEX_LAG.sample(max((now - until) / 1000 for until in followed) if followed else 0.0)
+        yield EVENT_INDEX_LAG_METRIC.sample(max((now - until) / 1000 for until in followed) if followed else 0.0)
 
     async def run(self) -> None:
         """Follow every module, including those that start later, until cancelled."""
@@ -120,7 +125,7 @@ class EventReader:
         """
         while True:
             with suppress(sqlite3.Error, OSError):  # retried in the next round
-                while self._index.upgrade_older_records():  # noqa: ASYNC110 - yields, and waits for nothing
+                while self._index.backfill_event_counters():  # noqa: ASYNC110 - yields, and waits for nothing
                     await asyncio.sleep(0)
                 return
             await asyncio.sleep(CLEANUP_INTERVAL_SECONDS)
@@ -129,14 +134,14 @@ class EventReader:
         """Return the events or counts for a query that a module has authorized by signing it; raises Refusal."""
         members, now = get_active_member_keys(self._state()), self._clock.now()
         try:
-            query = verify_module_message(COUNT_AUTHORIZATION_CODEC, permit, members, now).query
+            query = verify_module_message(AUTHORIZED_QUERY_CODEC, permit, members, now).query
         except FormatError:
             return await self._look_up_events(
                 verify_module_message(LOOKUP_AUTHORIZATION_CODEC, permit, members, now).page
             )
         modules = self._find_modules(query.account).items()
         counts = await asyncio.gather(*[self._count_events(module, follower, query) for module, follower in modules])
-        return COUNTS_CODEC.encode(tuple(counts))
+        return AUDIT_EVENT_COUNTS_CODEC.encode(tuple(counts))
 
     def _find_modules(self, account: str) -> dict[ModuleId, TrailFollower | None]:
         """Return the security modules that may have audit events of this account, each with its trail follower.
@@ -151,7 +156,7 @@ class EventReader:
     async def _count_events(
         self, module: ModuleId, follower: TrailFollower | None, query: CountQuery
     ) -> AuditTrailCounts:
-        statement = await self._catch_up_account(follower, module, query.account)
+        statement = await self._update_index_for_account(follower, module, query.account)
         totals = self._index.count_events(module, query)
         since, until = self._get_time_range(module, follower, query.account)
         if statement and not SIGNED_CHAIN_HEAD_CODEC.decode(statement).end.uses:
@@ -184,9 +189,9 @@ class EventReader:
     ) -> AuditTrailEvents:
         query = page.query
         last = next((position.end.uses for position in token.places if position.module == module), None)
-        statement = await self._catch_up_account(follower, module, query.account)
+        statement = await self._update_index_for_account(follower, module, query.account)
         if last is None:
-            last = self._index.find_record_number_at(module, query.account, min(token.latest, query.end))
+            last = self._index.find_record_number_by_time(module, query.account, min(token.latest, query.end))
             if statement:  # newer events are left for the next request
                 last = min(last, SIGNED_CHAIN_HEAD_CODEC.decode(statement).end.uses)
         uses, has_more = self._select_records(module, query, last, page.limit)
@@ -202,7 +207,7 @@ class EventReader:
         until = follower.complete_until_ms if follower is not None and follower.complete_until_ms else until
         return min(since, self._clock.now()), until
 
-    async def _catch_up_account(self, follower: TrailFollower | None, module: ModuleId, account: str) -> bytes:
+    async def _update_index_for_account(self, follower: TrailFollower | None, module: ModuleId, account: str) -> bytes:
         """Index the audit records that a security module has written for an account so far.
 
         Returns the module's signed statement of which record is the account's latest. Returns empty bytes if the module
@@ -211,7 +216,7 @@ class EventReader:
         if follower is not None:
             with suppress(PeerUnavailable, Refusal, sqlite3.Error, TimeoutError):
                 async with asyncio.timeout(CATCH_UP_TIMEOUT_SECONDS):
-                    statement = await follower.fetch_signed_account_chain_head(account)
+                    statement = await follower.fetch_signed_end_of_audit_trail(account)
                     end = SIGNED_CHAIN_HEAD_CODEC.decode(statement).end
                     if self._index.get_last_record_number(module, account) != end.uses:
                         await follower.catch_up()

@@ -23,7 +23,7 @@ from keystead.services.frontend.stages.render import KMS_INTERNAL_ERROR, render_
 from keystead.services.frontend.stages.signed_aliases import delay_after_signed_alias_change
 from keystead.transport.http import cross_origin, health
 from keystead.transport.http.messages import HttpRequest, HttpResponse, Responder
-from keystead.transport.replies import ensure_task, run_without_task
+from keystead.transport.replies import ensure_task, run_coroutine_inline
 
 Reporter: TypeAlias = Callable[[str, str], None]
 """Logs the ID of a failed request and the name of the error. No value from the request reaches a log."""
@@ -63,16 +63,16 @@ class KmsApplication:
         if request.names.target is None:
             self._serve_without_target_header(request, client)
         else:
-            run_without_task(self._serve(request, client))
+            run_coroutine_inline(self._serve(request, client))
 
     def _serve_without_target_header(self, request: HttpRequest, client: Responder) -> None:
         """Serve the few requests that have no ``X-Amz-Target``: health, GetCallerIdentity, CORS preflight."""
         if request.path in health.READINESS_PATHS and request.method in health.HEALTH_CHECK_METHODS:
-            run_without_task(self._serve_health(client))
+            run_coroutine_inline(self._serve_health(client))
         elif request.path == health.LIVENESS_PATH and request.method in health.HEALTH_CHECK_METHODS:
             client.respond(health.build_response({}, is_healthy=True))
         elif caller_identity.is_query_request(request):
-            run_without_task(self._serve_caller_identity(request, client))
+            run_coroutine_inline(self._serve_sts_caller_identity_request(request, client))
         elif cross_origin.is_preflight(request):
             client.respond(cross_origin.build_preflight_response(request, self._request_ids.generate()))
         else:
@@ -146,7 +146,7 @@ class KmsApplication:
             raise PeerUnavailable("this front end is not configured to serve this operation in the requested region")
         return stage
 
-    async def _serve_caller_identity(self, request: HttpRequest, client: Responder) -> None:
+    async def _serve_sts_caller_identity_request(self, request: HttpRequest, client: Responder) -> None:
         started, failure = self._meter.now(), ""
         try:
             authenticated = await self._authentication.authenticate(

@@ -10,7 +10,7 @@ from collections.abc import Callable
 from typing import Final, Protocol
 
 from keystead.core.keys.repository import SealedMetadataReader
-from keystead.core.protocols.key_store_requests import KeyBinding, parse_key_bindings_to_report
+from keystead.core.protocols.key_store_requests import BackingKeyMapping, parse_keys_to_reconcile
 from keystead.core.protocols.module_session.messages import (
     KeyStoreKeyStatesResponse,
     ReportBoundKeys,
@@ -25,23 +25,23 @@ from keystead.key_requests.ports import KeyStoreService
 PAGE_INTERVAL_SECONDS: Final = 1.0
 
 
-class RegionModuleClient(Protocol):
+class SecurityModuleClient(Protocol):
     """The modules of one region."""
 
-    async def control(self, request: Request) -> Response:
+    async def send_admin_request(self, request: Request) -> Response:
         """Send a control request to one of the region's security modules, and return its response.
 
         Raises the Refusal that the module reports, or PeerUnavailable.
         """
 
 
-class KeyStoreKeyStateReporter:
+class KeyStateReporter:
     """Tells the key store service the states of one region's KMS keys that are in custom key stores."""
 
     def __init__(
         self,
         reader: SealedMetadataReader,
-        modules: RegionModuleClient,
+        modules: SecurityModuleClient,
         key_stores: KeyStoreService,
         report: Callable[[str], None],
     ) -> None:
@@ -56,29 +56,31 @@ class KeyStoreKeyStateReporter:
 
         A failure that repeats is logged only once.
         """
-        bindings: tuple[KeyBinding, ...] = ()
+        bindings: tuple[BackingKeyMapping, ...] = ()
         failure = ""
         while True:
             await asyncio.sleep(PAGE_INTERVAL_SECONDS)
             previous_failure, failure = failure, ""
             try:
-                bindings = await self.report_page(bindings)
+                bindings = await self.send_states_to_key_store_service(bindings)
             except KeysteadError as error:
                 bindings, failure = (), f"{type(error).__name__}: {error}"
                 if failure != previous_failure:
                     self._report(failure)
 
-    async def report_page(self, bindings: tuple[KeyBinding, ...]) -> tuple[KeyBinding, ...]:
+    async def send_states_to_key_store_service(
+        self, bindings: tuple[BackingKeyMapping, ...]
+    ) -> tuple[BackingKeyMapping, ...]:
         """Tell the key store service whether these KMS keys still exist.
 
         Returns the next page of keys whose state the service wants to know. Raises RepositoryUnavailable,
         PeerUnavailable, FormatError, or the Refusal that a security module reports.
         """
         call = ReportBoundKeys(tuple([(binding, await self._read_metadata_record(binding)) for binding in bindings]))
-        request = expect_response(KeyStoreKeyStatesResponse, await self._modules.control(call)).request
-        return parse_key_bindings_to_report(await self._key_stores.send_request(request))
+        request = expect_response(KeyStoreKeyStatesResponse, await self._modules.send_admin_request(call)).request
+        return parse_keys_to_reconcile(await self._key_stores.send_request(request))
 
-    async def _read_metadata_record(self, binding: KeyBinding) -> bytes:
+    async def _read_metadata_record(self, binding: BackingKeyMapping) -> bytes:
         """Return the sealed metadata record of a key; empty if there is no such key."""
         record = await self._reader.get_record(KeyId(binding.resource.rpartition("/")[2]))
         return b"" if record is None else record.head

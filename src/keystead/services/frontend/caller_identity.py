@@ -18,14 +18,14 @@ from keystead.services.frontend.stages.receive import API_PATH
 from keystead.services.frontend.stages.render import STATUS_OK, to_client_error
 from keystead.transport.http.messages import HttpRequest, HttpResponse, encode_response_head
 
-_ACTION: Final = "GetCallerIdentity"
+_STS_ACTION_NAME: Final = "GetCallerIdentity"
 _EXPECTED_PARAMETERS: Final = [
-    f"Action={_ACTION}".encode(),
+    f"Action={_STS_ACTION_NAME}".encode(),
     f"Version={decoding.API_VERSIONS[decoding.STS_SERVICE_NAME]}".encode(),
 ]
 
 
-def check_operation(body: bytes) -> None:
+def reject_other_sts_operations(body: bytes) -> None:
     """Raise ServiceError UnknownOperationException unless the body requests GetCallerIdentity."""
     if sorted(body.split(b"&", len(_EXPECTED_PARAMETERS))) != _EXPECTED_PARAMETERS:
         raise ServiceError(
@@ -44,7 +44,7 @@ def is_query_request(request: HttpRequest) -> bool:
 def build_authentication_request(request: HttpRequest) -> AuthenticationRequest:
     """Return the request for the authentication service; raises ServiceError unless the action is GetCallerIdentity."""
     body = request.body
-    check_operation(body)
+    reject_other_sts_operations(body)
     return AuthenticationRequest(
         request.query, request.names.text, request.values, sha256(body), request.source, request.secure
     )
@@ -52,17 +52,22 @@ def build_authentication_request(request: HttpRequest) -> AuthenticationRequest:
 
 def render_identity_response(authenticated: AuthenticatedRequest) -> HttpResponse:
     """Return the GetCallerIdentity response; raises FormatError if the authentication result is malformed."""
-    claims, request_id = read_unverified_claims(authenticated.proof), _format_id(authenticated.request_id)
+    claims, request_id = (
+        read_unverified_claims(authenticated.proof),
+        _format_request_id_as_string(authenticated.request_id),
+    )
     user_id = claims.context.get("aws:userid", claims.account)  # a root user has the account id
     content = render_caller_identity(claims.principal, user_id, claims.account)
     return _build_response(
-        STATUS_OK, rendering.render_response(decoding.STS_SERVICE_NAME, _ACTION, content, request_id), request_id
+        STATUS_OK,
+        rendering.render_response(decoding.STS_SERVICE_NAME, _STS_ACTION_NAME, content, request_id),
+        request_id,
     )
 
 
 def render_error_response(error: Exception, request_id: bytes) -> HttpResponse:
     """Return the response to a failed request. It reveals nothing about internal errors."""
-    client_error, text_id = to_client_error(error), _format_id(request_id)
+    client_error, text_id = to_client_error(error), _format_request_id_as_string(request_id)
     name = rendering.translate_authentication_error_code(client_error.code)
     body = rendering.render_error(decoding.STS_SERVICE_NAME, name, client_error.message, text_id)
     return _build_response(rendering.get_error_status(name), body, text_id)
@@ -73,5 +78,5 @@ def _build_response(status: int, body: bytes, request_id: str) -> HttpResponse:
     return HttpResponse(encode_response_head(status, headers), body)
 
 
-def _format_id(request_id: bytes) -> str:
+def _format_request_id_as_string(request_id: bytes) -> str:
     return format_request_id(request_id).decode()

@@ -31,7 +31,7 @@ class ClockMonitor:
         self._own_link = ""
         self._hosts: Mapping[str, HostClockReport | None] = {}
         self._database: ClockOffset | None = None
-        self._readiness_connection = _ReadinessConnection()
+        self._readiness_connection = _ConnectionToLinkService()
 
     def set_hosts(self, hosts: Mapping[str, str], own_link: str) -> None:
         """Replace the hosts to compare with; ``hosts`` maps their names to addresses.
@@ -61,12 +61,12 @@ class ClockMonitor:
         """
         for name, host in self._hosts.items():
             if host is not None:
-                yield metrics.HOST_CLOCK_OFFSET.sample(host.offset.minimum_offset / 1000, name)
+                yield metrics.HOST_CLOCK_OFFSET_METRIC.sample(host.offset.minimum_offset / 1000, name)
                 yield metrics.HOST_READY_METRIC.sample(host.is_ready, name)
                 if host.certificate_expires is not None:
                     yield metrics.HOST_CERTIFICATE_EXPIRY_METRIC.sample(host.certificate_expires, name)
         if self._database is not None:
-            yield metrics.DATABASE_CLOCK_OFFSET.sample(self._database.minimum_offset / 1000)
+            yield metrics.DATABASE_CLOCK_OFFSET_METRIC.sample(self._database.minimum_offset / 1000)
 
     async def run(
         self, is_ready: Callable[[], Awaitable[bool]], certificate_expires: Callable[[], float] | None = None
@@ -122,7 +122,7 @@ class ClockMonitor:
                 await self._network.connect(self._own_link, self._readiness_connection)
 
 
-class _ReadinessConnection(ChannelHandler):
+class _ConnectionToLinkService(ChannelHandler):
     """A connection to this host's link service, which reports this front end as ready while it is open."""
 
     def __init__(self) -> None:

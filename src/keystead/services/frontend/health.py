@@ -88,11 +88,11 @@ class HealthCheck:
     async def _check(self) -> FrontEndHealth:
         modules = all([await is_responsive() for is_responsive in self._modules])
         authentication = await self._can_authenticate()
-        repository = all([await self._can_read(reader) for reader in self._readers])
+        repository = all([await self._can_read_from_database(reader) for reader in self._readers])
         primary = not any(standbys.are_in_use() for standbys in self._standbys)
         return FrontEndHealth(modules, authentication, repository, self._is_clock_right(), primary)
 
-    async def _can_read(self, reader: KeyReader) -> bool:
+    async def _can_read_from_database(self, reader: KeyReader) -> bool:
         try:
             await reader.get_record(_EMPTY_KEY_ID)
         except (RepositoryError, RecordError):

@@ -38,25 +38,25 @@ MAX_REPLICATION_ROUNDS: Final = 16
 """Limits the messages in one exchange and the rounds for one key, because a compromised module could loop forever."""
 
 
-class RegionModules(Protocol):
+class SecurityModuleClient(Protocol):
     """The modules of one region."""
 
-    async def control(self, request: messages.Request) -> messages.Response:
+    async def send_admin_request(self, request: messages.Request) -> messages.Response:
         """Send a control request to one of the region's security modules, and return its response.
 
         Raises the Refusal that the module reports, or PeerUnavailable.
         """
 
-    def announce(self, heads: Sequence[bytes]) -> None:
+    def broadcast_committed_metadata(self, heads: Sequence[bytes]) -> None:
         """Send newly committed key metadata to all security modules, so that they reject older copies of it."""
 
 
-class RegionResources(msgspec.Struct, frozen=True):
+class RegionDatabaseAndModules(msgspec.Struct, frozen=True):
     """The repository and modules of one region, as replication uses them."""
 
     reader: SealedMetadataReader
     writer: KeyWriter
-    modules: RegionModules
+    modules: SecurityModuleClient
     on_change: Callable[[KeyTransaction], None]
     """Called after every written change."""
 
@@ -64,7 +64,7 @@ class RegionResources(msgspec.Struct, frozen=True):
 class Replicator:
     """Replicates multi-Region keys. Owned by the event loop that runs ``run``."""
 
-    def __init__(self, regions: Mapping[Region, RegionResources], report: Callable[[str], None]) -> None:
+    def __init__(self, regions: Mapping[Region, RegionDatabaseAndModules], report: Callable[[str], None]) -> None:
         """``report`` logs failures, once for each cause."""
         self._regions = regions
         self._report = report
@@ -73,20 +73,20 @@ class Replicator:
         self._attempt_events: dict[KeyId, asyncio.Event] = {}
         self._has_due = asyncio.Event()
 
-    def schedule(self, change: KeyTransaction) -> None:
+    def queue_changed_keys(self, change: KeyTransaction) -> None:
         """Queue for replication every multi-Region key that a committed transaction has changed."""
         for key in change.keys:
             if key.key_id.startswith(MULTI_REGION_PREFIX):
-                self._schedule_key(key.key_id)
+                self._queue_key_for_replication(key.key_id)
 
-    async def schedule_and_wait(self, change: KeyTransaction) -> None:
+    async def queue_changed_keys_and_wait(self, change: KeyTransaction) -> None:
         """Queue the changed multi-Region keys for replication, and wait briefly if one of them is a new replica.
 
         The wait ends after the first replication attempt. A client that creates a replica and then describes the
         primary key therefore sees the replica, provided that the regions can reach each other within
         REPLICA_WAIT_TIMEOUT_SECONDS.
         """
-        self.schedule(change)
+        self.queue_changed_keys(change)
         for key in change.keys:
             if key.replication_pending and (key.revives or not key.replaces):
                 attempted = self._attempt_events.setdefault(key.key_id, asyncio.Event())
@@ -99,56 +99,59 @@ class Replicator:
             tasks.create_task(self._poll())
             while True:
                 await self._has_due.wait()
-                if not await self.replicate_scheduled_keys():
+                if not await self.replicate_queued_keys():
                     await asyncio.sleep(RETRY_INTERVAL_SECONDS)
 
-    async def replicate_scheduled_keys(self) -> bool:
+    async def replicate_queued_keys(self) -> bool:
         """Replicate all queued keys, and return True if none failed. Keys that fail are queued again."""
         due, self._due = self._due, {}
         self._has_due.clear()
         failed = [key_id for key_id in due if not await self._replicate(key_id)]
         for key_id in failed:
-            self._schedule_key(key_id)
+            self._queue_key_for_replication(key_id)
         if not failed:
             self._reported.clear()
         return not failed
 
-    async def schedule_pending_keys(self) -> bool:
+    async def queue_keys_with_unreplicated_changes(self) -> bool:
         """Queue every key that has unreplicated changes; return False if a region could not be polled."""
         return None not in [
-            await self._try_step(self._schedule_pending_in_region(access)) for access in self._regions.values()
+            await self._await_and_log_failure(self._queue_unreplicated_keys_of_region(access))
+            for access in self._regions.values()
         ]
 
-    async def _schedule_pending_in_region(self, access: RegionResources) -> bool:
+    async def _queue_unreplicated_keys_of_region(self, access: RegionDatabaseAndModules) -> bool:
         """Queue the keys of one region that have unreplicated changes.
 
         The database flags the candidates, and a security module checks which of them really need replication.
         """
         after = KeyId("")
-        while page := await access.reader.list_metadata_pending_replication(after, PAGE_SIZE):
+        while page := await access.reader.list_keys_awaiting_replication(after, PAGE_SIZE):
             after = page[-1][0]
-            response = await access.modules.control(messages.FindPendingReplication(tuple([head for _, head in page])))
+            response = await access.modules.send_admin_request(
+                messages.FindPendingReplication(tuple([head for _, head in page]))
+            )
             if not isinstance(response, messages.PendingReplicationResponse) or len(response.found) != len(page):
                 raise FormatError("unexpected response from the module to FindPendingReplication")
             for (key_id, _), found in zip(page, response.found, strict=True):
                 if found:
-                    self._schedule_key(key_id)
+                    self._queue_key_for_replication(key_id)
         return True
 
     async def _poll(self) -> None:
         backoff = Backoff(RETRY_INTERVAL_SECONDS, POLL_INTERVAL_SECONDS)
         while True:  # the first delay also gives the modules time to connect
             await asyncio.sleep(backoff.next_delay())
-            if await self.schedule_pending_keys():
+            if await self.queue_keys_with_unreplicated_changes():
                 backoff = Backoff(POLL_INTERVAL_SECONDS, POLL_INTERVAL_SECONDS)
 
-    def _report_once(self, error: KeysteadError) -> None:
+    def _log_error_once(self, error: KeysteadError) -> None:
         cause = f"{type(error).__name__}: {error}"
         if cause not in self._reported:
             self._reported.add(cause)
             self._report(cause)
 
-    def _schedule_key(self, key_id: KeyId) -> None:
+    def _queue_key_for_replication(self, key_id: KeyId) -> None:
         self._due[key_id] = None
         self._has_due.set()
 
@@ -158,7 +161,9 @@ class Replicator:
         try:
             for _ in range(MAX_REPLICATION_ROUNDS):
                 results = [
-                    replicated for region in self._regions for replicated in await self._replicate_from(region, key_id)
+                    replicated
+                    for region in self._regions
+                    for replicated in await self._replicate_key_from_region(region, key_id)
                 ]
                 if True not in results:
                     return None not in results
@@ -167,30 +172,30 @@ class Replicator:
             if awaited is not None:
                 awaited.set()
 
-    async def _replicate_from(self, region: Region, key_id: KeyId) -> list[bool | None]:
+    async def _replicate_key_from_region(self, region: Region, key_id: KeyId) -> list[bool | None]:
         """Replicate one region's copy of a key to the other regions.
 
         Returns one result per step: True if the step changed a key, False if it did not, and None if it failed. A
         region that is down does not hold up the others.
         """
-        written = await self._try_step(self._write_messages(region, key_id))
+        written = await self._await_and_log_failure(self._request_replication_messages(region, key_id))
         if written is None:
             return [None]
         if written.change is not None:
             return [True]
         return [
-            await self._try_step(self._exchange_messages(key_id, message, region, recipient))
+            await self._await_and_log_failure(self._exchange_messages(key_id, message, region, recipient))
             for recipient, message in written.replication_messages.items()
         ]
 
-    async def _try_step(self, step: Awaitable[T]) -> T | None:
+    async def _await_and_log_failure(self, step: Awaitable[T]) -> T | None:
         try:
             return await step
         except KeysteadError as error:
-            self._report_once(error)
+            self._log_error_once(error)
             return None
 
-    async def _write_messages(self, region: Region, key_id: KeyId) -> messages.WriteReplicationResponse:
+    async def _request_replication_messages(self, region: Region, key_id: KeyId) -> messages.WriteReplicationResponse:
         """Ask a security module in the region for the replication messages to send about a key.
 
         If the key must first be changed locally, the module returns that change instead. The change is then written to
@@ -201,7 +206,8 @@ class Replicator:
         if record is None:
             return messages.WriteReplicationResponse(None)
         response = messages.expect_response(
-            messages.WriteReplicationResponse, await access.modules.control(messages.WriteReplication(record))
+            messages.WriteReplicationResponse,
+            await access.modules.send_admin_request(messages.WriteReplication(record)),
         )
         if response.change is not None:
             await _write_change(access, response.change)
@@ -221,7 +227,7 @@ class Replicator:
                 return changed
             response = messages.expect_response(
                 messages.ApplyReplicationResponse,
-                await access.modules.control(messages.ApplyReplication(replication_message, record)),
+                await access.modules.send_admin_request(messages.ApplyReplication(replication_message, record)),
             )
             if response.change is not None:
                 await _write_change(access, response.change)
@@ -232,9 +238,9 @@ class Replicator:
         raise FormatError("the modules of two regions exchanged too many replication messages")
 
 
-async def _write_change(access: RegionResources, change: KeyTransaction) -> None:
+async def _write_change(access: RegionDatabaseAndModules, change: KeyTransaction) -> None:
     try:
         await access.writer.apply(change)
-        access.modules.announce([key.head for key in change.keys])
+        access.modules.broadcast_committed_metadata([key.head for key in change.keys])
     finally:
         access.on_change(change)

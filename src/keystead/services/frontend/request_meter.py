@@ -52,14 +52,14 @@ class RequestMetrics:
             outcomes[operation, _classify_error(error)] += count
             errors[error] += count
         for operation, durations in self._durations.items():
-            yield from durations.collect_samples(metrics.REQUEST_DURATION, operation)
+            yield from durations.collect_samples(metrics.REQUEST_DURATION_METRIC, operation)
             failed = sum(outcomes[operation, outcome] for outcome in ("client_error", "throttled", "server_error"))
             if succeeded := sum(durations.counts) - failed:
                 outcomes[operation, "success"] = succeeded
         for (operation, outcome), count in outcomes.items():
             yield metrics.FRONT_END_REQUESTS_METRIC.sample(count, operation, outcome)
         for error, count in errors.items():
-            yield metrics.REQUEST_ERRORS.sample(count, error)
+            yield metrics.REQUEST_ERRORS_METRIC.sample(count, error)
 
 
 def _classify_error(error: str) -> str:

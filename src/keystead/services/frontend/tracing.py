@@ -26,7 +26,7 @@ SPAN_NAMES: Final[Mapping[str, str]] = MappingProxyType(
         "authenticate": "authenticate",
         "locate": "read records",
         "submit": "execute in a module",
-        "relay_until_done": "use a custom key store",
+        "relay_requests_to_key_store": "use a custom key store",
         "apply": "write changes",
     }
 )

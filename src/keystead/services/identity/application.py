@@ -16,7 +16,7 @@ from keystead.primitives.digest import sha256
 from keystead.transport.http import cross_origin, health
 from keystead.transport.http.messages import HttpRequest, HttpResponse, Responder, encode_response_head
 from keystead.transport.http.parsing import build_rejection_responses
-from keystead.transport.replies import ensure_task, run_without_task
+from keystead.transport.replies import ensure_task, run_coroutine_inline
 
 HTTP_REJECTIONS: Final = build_rejection_responses(
     rendering.CONTENT_TYPE,
@@ -73,7 +73,7 @@ class IdentityApplication:
     def __call__(self, request: HttpRequest, client: Responder) -> None:
         """Respond to one request, immediately or from a task. Never raises."""
         if request.path in health.READINESS_PATHS and request.method in health.HEALTH_CHECK_METHODS:
-            run_without_task(self._serve_health(client))
+            run_coroutine_inline(self._serve_health(client))
         elif request.path == health.LIVENESS_PATH and request.method in health.HEALTH_CHECK_METHODS:
             client.respond(health.build_response({}, is_healthy=True))
         elif cross_origin.is_preflight(request):
@@ -85,7 +85,7 @@ class IdentityApplication:
             message = f"The request is signed for the host '{host}', which is not a name of this identity service."
             self._send_error(client, "SignatureDoesNotMatch", message)
         else:
-            run_without_task(self._forward(request, client))
+            run_coroutine_inline(self._forward(request, client))
 
     async def check_health(self) -> IdentityServiceHealth:
         """Return the state of the dependencies. The result is cached briefly."""

@@ -57,7 +57,7 @@ class KeyStoreManager:
             self._registry.record_request_id(signed.proof, signed.expires, self._clock.now())
         return encode_response_body(await self._operations[signed.operation](signed, request))
 
-    def fail_interrupted_connections(self) -> None:
+    def mark_connecting_stores_as_failed(self) -> None:
         """Set every key store that is in the state CONNECTING to FAILED.
 
         This is called at startup, because the restart has interrupted those connection attempts.

@@ -20,9 +20,9 @@ from keystead.core.key_stores.store import (
 )
 from keystead.core.ports import Clock
 from keystead.core.protocols.key_store_requests import (
-    BINDING_STATUSES_CODEC,
-    KEY_BINDINGS_CODEC,
-    KeyBinding,
+    BACKING_KEY_MAPPINGS_CODEC,
+    KMS_KEY_STATUSES_CODEC,
+    BackingKeyMapping,
     KeyStoreRequest,
 )
 from keystead.services.key_stores.ports import Backends, get_backend
@@ -44,16 +44,16 @@ class Reconciler:
         self._backends = backends
         self._clock = clock
         self._report = report
-        self._remaining_bindings: Iterator[KeyBinding] = iter(())
+        self._remaining_bindings: Iterator[BackingKeyMapping] = iter(())
         self._stores_changed = asyncio.Event()
 
-    def apply_report(self, request: KeyStoreRequest) -> bytes:
+    def apply_reported_kms_key_states(self, request: KeyStoreRequest) -> bytes:
         """Record a security module's report on which KMS keys still exist.
 
         Returns the encoded page of keys that the next report should cover. Raises FormatError if the report is
         malformed.
         """
-        statuses, stores = BINDING_STATUSES_CODEC.decode(request.content), self._registry.stores
+        statuses, stores = KMS_KEY_STATUSES_CODEC.decode(request.content), self._registry.stores
         reported = [
             stores[name] for name in dict.fromkeys(status.binding.store for status in statuses) if name in stores
         ]
@@ -65,7 +65,9 @@ class Reconciler:
         if changed:
             self._registry.put(*changed)
             self._stores_changed.set()
-        return KEY_BINDINGS_CODEC.encode(tuple(islice(self._remaining_bindings, PAGE_SIZE)) or self._start_round())
+        return BACKING_KEY_MAPPINGS_CODEC.encode(
+            tuple(islice(self._remaining_bindings, PAGE_SIZE)) or self._start_round()
+        )
 
     async def run(self) -> None:
         """Keep destroying HSM keys whose KMS keys were deleted or shredded, until the task is cancelled."""
@@ -99,7 +101,7 @@ class Reconciler:
             except OSError as error:  # the next attempt repeats it, which is harmless
                 self._report(destroyed[0], str(error))
 
-    def _start_round(self) -> tuple[KeyBinding, ...]:
+    def _start_round(self) -> tuple[BackingKeyMapping, ...]:
         """Start a new pass over all keys in key stores, and return the first page of keys to check."""
         self._remaining_bindings = iter(
             [binding for store in self._registry.stores.values() for binding in iter_backing_keys_in_use(store)]

@@ -10,10 +10,10 @@ from keystead.core.key_stores.store import KeyStore
 from keystead.core.ports import Disk, Randomness
 from keystead.errors import ProofReplayed
 from keystead.persistence.sealed_file import SealedFile
-from keystead.primitives.labels import Label
+from keystead.primitives.labels import DomainSeparationLabel
 from keystead.primitives.secret import Secret
 
-_MAX_IGNORED_ENCRYPTION_KEY_UPDATES: Final = 30
+_MAX_TIMES_TO_IGNORE_OUTDATED_KEYS: Final = 30
 """How often in a row to ignore a list of the registry's encryption keys that lacks the file's current key."""
 
 
@@ -28,7 +28,7 @@ class KeyStoreRegistry:
 
     def __init__(self, disk: Disk, randomness: Randomness) -> None:
         """Load the file; raises SealError or FormatError if it was altered. The service must then not start."""
-        self._file = SealedFile(disk, "key-stores", Label.KEY_STORES, randomness)
+        self._file = SealedFile(disk, "key-stores", DomainSeparationLabel.KEY_STORES, randomness)
         self._codec = StrictCodec[_StoredRegistry](_StoredRegistry, "the register of key stores")
         self._file.validate = self._codec.decode
         content = self._file.read()
@@ -80,14 +80,14 @@ class KeyStoreRegistry:
         must then have been restored from a backup, so the newer keys are lost.
         """
         file = self._file
-        is_known = not file.uses_key_id_format(file.sealed) or any(map(file.is_sealed_under, keys))
+        is_known = not file.uses_key_id_format(file.ciphertext) or any(map(file.is_sealed_under, keys))
         self._stale_key_list_count = 0 if is_known else self._stale_key_list_count + 1
-        if not keys or 0 < self._stale_key_list_count <= _MAX_IGNORED_ENCRYPTION_KEY_UPDATES:
+        if not keys or 0 < self._stale_key_list_count <= _MAX_TIMES_TO_IGNORE_OUTDATED_KEYS:
             return
         self._key = keys[0]
         if file.is_sealed_under(self._key):
             file.destroy_old_key()
-        elif file.sealed is not None:
+        elif file.ciphertext is not None:
             self._write(self._stores)
 
     def _write(self, stores: dict[str, KeyStore]) -> None:
@@ -99,7 +99,7 @@ class KeyStoreRegistry:
         self._stores = stores
         self._is_shared = False
 
-    async def wait_until_shared(self) -> None:
+    async def publish_changes_to_other_hosts(self) -> None:
         """Publish any unpublished changes for the other hosts, and wait until that is done; raises RepositoryError."""
         if self.share is not None and not self._is_shared:
             self._is_shared = True

@@ -10,7 +10,12 @@ from keystead.core.key_stores.store import EXTERNAL_STORE_TYPE, KeyStore, KeySto
 from keystead.core.keys.metadata import BackingKey
 from keystead.core.metrics import DurationHistogram, Sample
 from keystead.core.operations.key_store_port import build_key_unavailable_error
-from keystead.core.operations.quotas import KEY_STORE_QUOTA, SHARED_QUOTA_RATES, build_throttling_error, spend_quota
+from keystead.core.operations.quotas import (
+    KEY_STORE_REQUESTS_QUOTA,
+    SHARED_QUOTA_RATES,
+    build_throttling_error,
+    spend_quota,
+)
 from keystead.core.ports import Clock
 from keystead.core.protocols import key_store_requests
 from keystead.core.protocols.signed import get_active_member_keys
@@ -36,7 +41,7 @@ class RequestHandler:
         state: Callable[[], DomainState],
         clock: Clock,
         key: OperatorKey,
-        rate: float = SHARED_QUOTA_RATES[KEY_STORE_QUOTA],
+        rate: float = SHARED_QUOTA_RATES[KEY_STORE_REQUESTS_QUOTA],
     ) -> None:
         """``state`` returns the newest known domain state, and ``key`` signs responses.
 
@@ -59,15 +64,15 @@ class RequestHandler:
         for task, durations in self._durations.items():
             yield from durations.collect_samples(metrics.KEY_STORE_REQUEST_DURATION_METRIC, task)
         for (task, code), count in self._errors.items():
-            yield metrics.KEY_STORE_ERRORS.sample(count, task, code)
+            yield metrics.KEY_STORE_ERRORS_METRIC.sample(count, task, code)
 
     async def handle_request(self, encoded: bytes) -> bytes:
         """Return the signed response; raises Refusal unless an active member of the domain signed the request."""
         request = key_store_requests.verify_request(encoded, get_active_member_keys(self._state()), self._clock.now())
         started = self._clock.monotonic()
         try:
-            content = await self._perform(request)
-            await self._registry.wait_until_shared()
+            content = await self._dispatch_request(request)
+            await self._registry.publish_changes_to_other_hosts()
             response = key_store_requests.KeyStoreResponse(request=encoded, content=content)
         except ServiceError as error:
             self._errors[request.task, error.code] += 1
@@ -75,7 +80,7 @@ class RequestHandler:
         self._durations[request.task].add(self._clock.monotonic() - started)
         return key_store_requests.sign_response(response, self._key.sign_ed25519)
 
-    async def _perform(self, request: key_store_requests.KeyStoreRequest) -> bytes:
+    async def _dispatch_request(self, request: key_store_requests.KeyStoreRequest) -> bytes:
         match request.task:
             case "manage":
                 return await self._manager.perform(request)
@@ -86,7 +91,7 @@ class RequestHandler:
             case "look":
                 return self._read_state(request)
             case "reconcile":
-                return self._reconciler.apply_report(request)
+                return self._reconciler.apply_reported_kms_key_states(request)
             case "encrypt" | "decrypt":
                 return await self._use_key(request)
 
@@ -97,7 +102,7 @@ class RequestHandler:
         try:
             key = await get_backend(self._backends, store).provision_key(store, request)
         except KeyStoreError as failure:
-            raise failure.to_create_key_error() from None
+            raise failure.to_key_creation_error() from None
         store = self._require_connected_store(request)  # checked again: it may have been disconnected meanwhile
         self._registry.put(bind_backing_key(store, key, request.resource, self._clock.now()))
         return key_store_requests.BACKING_KEY_CODEC.encode(BackingKey(store=store.id, key=key, cluster=store.cluster))
@@ -111,7 +116,7 @@ class RequestHandler:
         try:
             return await get_backend(self._backends, connected).generate_random(connected, int(request.content))
         except KeyStoreError as failure:
-            raise failure.to_create_key_error() from None
+            raise failure.to_key_creation_error() from None
 
     def _read_state(self, request: key_store_requests.KeyStoreRequest) -> bytes:
         store = self._registry.stores.get(request.store)

@@ -12,7 +12,7 @@ from keystead.core.ports import Disk, Randomness
 from keystead.errors import OperatorError, PeerUnavailable, Refusal, RepositoryError, SealError
 from keystead.persistence.database import Database
 from keystead.persistence.sealed_file import SealedFile
-from keystead.persistence.shared_store import KEY_STORE_REGISTRY_NAME, SharedStore, fetch_sealed_store
+from keystead.persistence.shared_store import KEY_STORE_REGISTRY_NAME, EncryptedFileSynchronizer, fetch_sealed_store
 from keystead.primitives.secret import Secret
 from keystead.services.key_stores.registry import KeyStoreRegistry
 
@@ -30,7 +30,7 @@ def open_registry(disk: Disk, randomness: Randomness) -> KeyStoreRegistry:
         raise OperatorError(f"the key store registry cannot be read: {error}", "restore a backup") from None
 
 
-async def pull_shared_registry(file: SealedFile, database: Database, fetch_keys: KeyFetcher) -> None:
+async def update_local_registry_from_database(file: SealedFile, database: Database, fetch_keys: KeyFetcher) -> None:
     """Replace this host's key store registry with the copy in the database, unless the local file is newer.
 
     If both have the same version number, the database's copy wins, because every change is stored there before the
@@ -41,7 +41,11 @@ async def pull_shared_registry(file: SealedFile, database: Database, fetch_keys:
         PeerUnavailable, RepositoryError: the keys or the database's copy cannot be fetched.
     """
     stored = await fetch_sealed_store(database, KEY_STORE_REGISTRY_NAME)
-    if stored is None or stored == file.sealed or file.parse_generation(stored) < file.parse_generation(file.sealed):
+    if (
+        stored is None
+        or stored == file.ciphertext
+        or file.parse_generation(stored) < file.parse_generation(file.ciphertext)
+    ):
         return
     try:
         file.replace_from_peer(stored)
@@ -62,7 +66,7 @@ async def wait_until_readable(
     """
     while True:
         try:
-            await pull_shared_registry(file, database, fetch_keys)
+            await update_local_registry_from_database(file, database, fetch_keys)
         except RepositoryError:
             await asyncio.sleep(_OPEN_RETRY_INTERVAL_SECONDS)
         except (PeerUnavailable, Refusal) as error:
@@ -81,11 +85,11 @@ async def open_shared_registry(
     """
 
     async def share(file: SealedFile) -> None:
-        await SharedStore(database, KEY_STORE_REGISTRY_NAME, file).synchronize()
+        await EncryptedFileSynchronizer(database, KEY_STORE_REGISTRY_NAME, file).synchronize()
 
     file = open_registry(disk, randomness).file
     try:
-        await pull_shared_registry(file, database, fetch_keys)
+        await update_local_registry_from_database(file, database, fetch_keys)
         await share(file)
     except (RepositoryError, PeerUnavailable, Refusal) as error:
         raise OperatorError(
@@ -105,7 +109,7 @@ async def poll_for_new_keys(
     has_failed = False
     while True:
         try:
-            await use_newest_key(registry, fetch_keys)
+            await reencrypt_registry_under_newest_key(registry, fetch_keys)
         except (PeerUnavailable, Refusal, RepositoryError, OSError) as error:
             if has_failed:  # a single failure is normal while the authentication service starts
                 report(str(error))
@@ -115,10 +119,10 @@ async def poll_for_new_keys(
         await asyncio.sleep(_KEY_POLL_INTERVAL_SECONDS)
 
 
-async def use_newest_key(registry: KeyStoreRegistry, fetch_keys: KeyFetcher) -> None:
+async def reencrypt_registry_under_newest_key(registry: KeyStoreRegistry, fetch_keys: KeyFetcher) -> None:
     """Re-encrypt the list of custom key stores under its newest encryption key, and publish it for the other hosts.
 
     ``fetch_keys`` supplies the encryption keys. Raises PeerUnavailable, Refusal, RepositoryError or OSError.
     """
     registry.update_encryption_keys(await fetch_keys())
-    await registry.wait_until_shared()
+    await registry.publish_changes_to_other_hosts()

@@ -81,7 +81,7 @@ class KmipApplication:
         for item in request.items:
             label = _METRIC_LABEL_BY_OPERATION.get(item.operation, _UNKNOWN_OPERATION_LABEL)
             try:
-                result, outcome = await self._run_item(context, request, item, free_bytes), "success"
+                result, outcome = await self._run_batch_item(context, request, item, free_bytes), "success"
             except Exception as error:  # noqa: BLE001 - the client gets a response, and other requests continue
                 failure = self._convert_error(error, label)
                 result = messages.encode_failure(item, failure, context.version)
@@ -93,7 +93,7 @@ class KmipApplication:
                 break
         return results
 
-    async def _run_item(self, context: BatchContext, request: Request, item: BatchItem, free_bytes: int) -> bytes:
+    async def _run_batch_item(self, context: BatchContext, request: Request, item: BatchItem, free_bytes: int) -> bytes:
         handler = self._handlers.get(item.operation)
         if handler is None:
             raise KmipError(Reason.OPERATION_NOT_SUPPORTED, f"The operation {item.operation} is not supported.")

@@ -18,7 +18,7 @@ _STARTUP_POLL_INTERVAL_SECONDS: Final = 0.1
 _MIN_REFRESH_INTERVAL_SECONDS: Final = 0.02
 """Every new connection causes a refresh, so this bounds the load that strangers put on the authentication service."""
 _MAX_REFRESH_WAIT_SECONDS: Final = 1.0
-_VERIFY_NO_CHECK_TIME: Final = ssl.VerifyFlags(0x200000)
+_IGNORE_CERTIFICATE_DATES_FLAG: Final = ssl.VerifyFlags(0x200000)
 """OpenSSL's X509_V_FLAG_NO_CHECK_TIME, which Python does not name.
 
 Without it, a client that sends its chain is locked out when an issuer expires, and nothing warns of that. The client's
@@ -48,7 +48,7 @@ class TrustedClientCertificates:
         """Load the server's certificate again at the next refresh."""
         self._anchors = None
 
-    async def get_context(self) -> ssl.SSLContext | None:
+    async def get_tls_context(self) -> ssl.SSLContext | None:
         """Refresh the registered certificates, and return a TLS context that accepts them.
 
         If the refresh fails or takes too long, return the previous context, or None if there is none.
@@ -86,7 +86,9 @@ class TrustedClientCertificates:
         context = self._load_context()
         context.verify_mode = ssl.CERT_REQUIRED
         # This replaces the strict checks that newer Pythons enable, which the certificates of appliances often fail.
-        context.verify_flags = ssl.VERIFY_X509_PARTIAL_CHAIN | ssl.VERIFY_X509_TRUSTED_FIRST | _VERIFY_NO_CHECK_TIME
+        context.verify_flags = (
+            ssl.VERIFY_X509_PARTIAL_CHAIN | ssl.VERIFY_X509_TRUSTED_FIRST | _IGNORE_CERTIFICATE_DATES_FLAG
+        )
         for certificate in certificates:
             with suppress(ssl.SSLError):  # one that OpenSSL cannot read must not lock out the other clients
                 context.load_verify_locations(cadata=certificate)

@@ -31,9 +31,9 @@ from keystead.transport.clients.authentication_client import AuthenticationClien
 
 ResponseT = TypeVar("ResponseT", bound=Shape)
 
-MAX_QUOTA_AND_RETRY_WAIT_SECONDS: Final = 10.0
+MAX_WAIT_PER_REQUEST_SECONDS: Final = 10.0
 """How long a call may wait for its quota and for retries. Its authentication stays valid for much longer."""
-_QUOTA_BURST_SECONDS: Final = 1.0
+_RATE_LIMIT_WINDOW_SECONDS: Final = 1.0
 """Like all quotas, those of KMIP allow one second's worth of requests at once."""
 _TRANSIENT_ERROR_CODES: Final = frozenset({"DependencyTimeoutException", "ThrottlingException"})
 _NOT_FOUND_MESSAGE: Final = "The object does not exist."
@@ -55,7 +55,7 @@ class BlockingRateLimiter:
     """
 
     def __init__(self, rates: Mapping[str, float]) -> None:
-        """``rates`` maps each quota to requests per second."""
+        """``rates`` has each quota's requests per second."""
         self._rates = rates
         self._booked_until: dict[tuple[str, str], float] = {}
 
@@ -66,7 +66,7 @@ class BlockingRateLimiter:
         """
         interval = 1 / self._rates[quota]
         booked_until = max(self._booked_until.get((account, quota), now), now) + interval
-        delay = max(0.0, booked_until - max(_QUOTA_BURST_SECONDS, interval) - now)
+        delay = max(0.0, booked_until - max(_RATE_LIMIT_WINDOW_SECONDS, interval) - now)
         if delay and now + delay > deadline:
             return None
         self._booked_until[account, quota] = booked_until
@@ -84,7 +84,7 @@ class KmipObjectStore:
         rates: Mapping[str, float],
         clock: Clock,
     ) -> None:
-        """``authentication`` must send ``KmipBatch`` messages. ``rates`` maps each quota to requests per second."""
+        """``authentication`` must send a ``KmipRequestBatch``. ``rates`` maps each quota to requests per second."""
         self._authentication = authentication
         self._executor = executor
         self._region = region
@@ -95,7 +95,7 @@ class KmipObjectStore:
 
     async def authenticate(self, caller: KmipCaller) -> str:
         """Authenticate a client by its certificate, and return the ARN of the certificate's IAM user."""
-        deadline, backoff = self._clock.monotonic() + MAX_QUOTA_AND_RETRY_WAIT_SECONDS, Backoff()
+        deadline, backoff = self._clock.monotonic() + MAX_WAIT_PER_REQUEST_SECONDS, Backoff()
         while True:
             try:
                 # Authenticate a request with an empty body. No operation accepts that body, so the resulting proof
@@ -190,7 +190,7 @@ class KmipObjectStore:
         ``build_request`` builds the request from the name of the user who owns the client's certificate.
         """
         operation = find_operation(action)
-        deadline, backoff = self._clock.monotonic() + MAX_QUOTA_AND_RETRY_WAIT_SECONDS, Backoff()
+        deadline, backoff = self._clock.monotonic() + MAX_WAIT_PER_REQUEST_SECONDS, Backoff()
         while True:
             try:
                 admitted = await self._authenticate_and_throttle(caller, operation, build_request, deadline)

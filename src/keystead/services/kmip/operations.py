@@ -88,9 +88,9 @@ class KmipOperations:
         description = creation.parse_create_request(payload, self._clock.now() // 1000)
         (created,) = await self._store.create(context.caller, [_build_new_object(description, None)])
         context.placeholder = created.key_id
-        return ttlv.enumeration(Tag.OBJECT_TYPE, description.block.object_type), _build_unique_identifier_item(
-            created.key_id
-        )
+        return ttlv.build_enumeration_item(
+            Tag.OBJECT_TYPE, description.block.object_type
+        ), _build_unique_identifier_item(created.key_id)
 
     async def _create_key_pair(self, context: BatchContext, payload: Item) -> Fields:
         context.placeholder = None
@@ -100,8 +100,8 @@ class KmipOperations:
         private, public = await self._store.create(context.caller, list(map(_build_new_object, halves, values)))
         context.placeholder = private.key_id
         return (
-            ttlv.text(Tag.PRIVATE_KEY_UNIQUE_IDENTIFIER, private.key_id),
-            ttlv.text(Tag.PUBLIC_KEY_UNIQUE_IDENTIFIER, public.key_id),
+            ttlv.build_text_item(Tag.PRIVATE_KEY_UNIQUE_IDENTIFIER, private.key_id),
+            ttlv.build_text_item(Tag.PUBLIC_KEY_UNIQUE_IDENTIFIER, public.key_id),
         )
 
     async def _register(self, context: BatchContext, payload: Item) -> Fields:
@@ -117,7 +117,7 @@ class KmipOperations:
         search = LocateQuery.from_payload(payload)
         found: list[str] = []
         to_skip = search.offset
-        async for candidate in self._list_candidates(context.caller, search):
+        async for candidate in self._iter_objects_that_may_match(context.caller, search):
             if not search.matches(candidate):
                 continue
             if to_skip:
@@ -133,7 +133,9 @@ class KmipOperations:
             context.placeholder = found[0]
         return list(map(_build_unique_identifier_item, found))
 
-    async def _list_candidates(self, caller: KmipCaller, search: LocateQuery) -> AsyncIterator[ManagedObject]:
+    async def _iter_objects_that_may_match(
+        self, caller: KmipCaller, search: LocateQuery
+    ) -> AsyncIterator[ManagedObject]:
         """Yield the objects that may match. If the search has a name or an ID, look that up instead of listing all."""
         if search.limit == 0:
             return
@@ -161,11 +163,15 @@ class KmipOperations:
     async def _get(self, context: BatchContext, payload: Item) -> Fields:
         # Key Wrap Type makes no difference, because no object is stored wrapped.
         identifier = context.read_identifier(payload, Tag.KEY_FORMAT_TYPE, Tag.KEY_WRAP_TYPE)
-        found, value = await self._read_with_value(context.caller, identifier)
+        found, value = await self._read_object_and_key_material(context.caller, identifier)
         found.require_readable()
         block = found.description.block
         exported = block.export(value, payload.find(Tag.KEY_FORMAT_TYPE))
-        return ttlv.enumeration(Tag.OBJECT_TYPE, block.object_type), _build_unique_identifier_item(identifier), exported
+        return (
+            ttlv.build_enumeration_item(Tag.OBJECT_TYPE, block.object_type),
+            _build_unique_identifier_item(identifier),
+            exported,
+        )
 
     async def _get_attributes(self, context: BatchContext, payload: Item) -> Fields:
         identifier = context.read_identifier(payload, Tag.ATTRIBUTE_NAME)
@@ -192,7 +198,7 @@ class KmipOperations:
         The list is empty if access to the key material is denied, for example because its KMS key is disabled.
         """
         try:
-            found, value = await self._read_with_value(context.caller, identifier)
+            found, value = await self._read_object_and_key_material(context.caller, identifier)
         except ServiceError as error:
             if error.code not in DENIAL_ERROR_CODES:
                 raise
@@ -204,7 +210,7 @@ class KmipOperations:
         found = self._decode(await self._store.describe(context.caller, identifier))
         names = dict.fromkeys([*(attribute.name for attribute in found.list_attributes()), attributes.DIGEST])
         known = [
-            ttlv.text(Tag.ATTRIBUTE_NAME, name)
+            ttlv.build_text_item(Tag.ATTRIBUTE_NAME, name)
             for name in names
             if attributes.is_defined_in_version(name, context.version)
         ]
@@ -224,7 +230,7 @@ class KmipOperations:
 
     async def _delete_attribute(self, context: BatchContext, payload: Item) -> Fields:
         identifier = context.read_identifier(payload, Tag.ATTRIBUTE_NAME, Tag.ATTRIBUTE_INDEX)
-        name, index = payload.require(Tag.ATTRIBUTE_NAME).as_text(), attributes.read_index(payload)
+        name, index = payload.require(Tag.ATTRIBUTE_NAME).as_text(), attributes.read_attribute_index(payload)
         deleted = await self._update(context.caller, identifier, lambda old: old.delete_attribute(name, index))
         return _build_unique_identifier_item(identifier), deleted.to_item()
 
@@ -255,17 +261,17 @@ class KmipOperations:
 
     async def _encrypt(self, context: BatchContext, payload: Item) -> Fields:
         identifier = context.read_identifier(payload, *encryption.ENCRYPT_FIELDS)
-        key, material = await self._read_with_value(context.caller, identifier)
+        key, material = await self._read_object_and_key_material(context.caller, identifier)
         return _build_unique_identifier_item(identifier), *encryption.encrypt(
             payload, key, material, context.version, self._randomness
         )
 
     async def _decrypt(self, context: BatchContext, payload: Item) -> Fields:
         identifier = context.read_identifier(payload, *encryption.DECRYPT_FIELDS)
-        key, material = await self._read_with_value(context.caller, identifier)
+        key, material = await self._read_object_and_key_material(context.caller, identifier)
         return _build_unique_identifier_item(identifier), *encryption.decrypt(payload, key, material, context.version)
 
-    async def _read_with_value(self, caller: KmipCaller, identifier: str) -> tuple[ManagedObject, bytes]:
+    async def _read_object_and_key_material(self, caller: KmipCaller, identifier: str) -> tuple[ManagedObject, bytes]:
         stored = await self._store.get(caller, identifier)
         if not stored.value:
             raise FormatError("a module returned a KMIP object without its value")
@@ -310,4 +316,4 @@ def _build_new_object(description: ObjectMetadata, value: bytes | None) -> NewKm
 
 
 def _build_unique_identifier_item(identifier: str) -> Item:
-    return ttlv.text(Tag.UNIQUE_IDENTIFIER, identifier)
+    return ttlv.build_text_item(Tag.UNIQUE_IDENTIFIER, identifier)

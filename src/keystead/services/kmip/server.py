@@ -83,7 +83,7 @@ class KmipServer:
 
     def collect_samples(self) -> Iterator[metrics.Sample]:
         """Yield the number of connections."""
-        yield metrics.KMIP_CONNECTIONS.sample(len(self._connections))
+        yield metrics.KMIP_CONNECTIONS_METRIC.sample(len(self._connections))
 
     def close_revoked_connections(self) -> None:
         """Close the idle connections whose certificate is no longer registered."""
@@ -99,7 +99,7 @@ class KmipServer:
             self._close_idle_connection,
             handshake_timeout_seconds=self._limits.handshake_timeout_seconds,
             max_handshakes=self._limits.max_handshakes,
-            select_tls=self._trust.get_context,
+            select_tls=self._trust.get_tls_context,
             on_tls_error=self._report_tls_error,
         )
         await self._stopping.wait()

@@ -6,14 +6,14 @@ from typing import Final, Literal, Protocol
 
 from keystead.core.domain import promise
 from keystead.core.domain.domain_token import hash_token
-from keystead.core.domain.promise import require_install_promises
+from keystead.core.domain.promise import require_promises_to_install_domain_token
 from keystead.core.domain.state import DomainState
-from keystead.core.domain.succession import verify_next_token
+from keystead.core.domain.succession import verify_next_domain_token
 from keystead.core.ports import Buffer, Channel, ChannelHandler
 from keystead.core.protocols import links
 from keystead.errors import Refusal, WrongPredecessor
 from keystead.identifiers import DomainId, ModuleId
-from keystead.persistence.domain_directory import DomainDirectory, DomainDocuments
+from keystead.persistence.domain_directory import DomainDirectory, DomainTokenFiles
 from keystead.services.link.hosts import KnownHosts
 
 POLL_INTERVAL_SECONDS: Final = 1.0
@@ -32,13 +32,13 @@ class EventLog(Protocol):
         """Log an event that may repeat at every attempt, with a rate limit."""
 
 
-class DocumentSynchronizer:
+class DomainVersionSynchronizer:
     """Offers this host's domain documents to the other hosts' link services, and fetches missing versions from them."""
 
     def __init__(
         self,
         domain: DomainDirectory,
-        documents: DomainDocuments,
+        documents: DomainTokenFiles,
         on_change: Callable[[DomainState, DomainState | None], None],
         log: EventLog,
         hosts: KnownHosts,
@@ -52,11 +52,11 @@ class DocumentSynchronizer:
         self._documents = documents
         self._on_change = on_change
         self._log = log
-        self._exchanges: list[DocumentExchange] = []
-        self._received: asyncio.Queue[tuple[DocumentExchange, links.FetchVersionResponse]] = asyncio.Queue(1)
+        self._exchanges: list[DomainSyncConnection] = []
+        self._received: asyncio.Queue[tuple[DomainSyncConnection, links.DomainVersionResponse]] = asyncio.Queue(1)
         self._state = domain.state
         self._installing_token: bytes | None = None
-        self.newest = links.LatestVersionNotice(domain.state.version, domain.hash)
+        self.newest = links.LatestDomainVersionNotice(domain.state.version, domain.hash)
         """The newest version that this host has verified."""
 
     @property
@@ -72,9 +72,9 @@ class DocumentSynchronizer:
                     exchange, received = await self._received.get()
             except TimeoutError:
                 await self.refresh()
-                self._announce()
+                self._send_status_to_all_hosts()
             else:
-                await self._store_fetched_documents(exchange, received)
+                await self._store_fetched_domain_version(exchange, received)
 
     async def refresh(self) -> None:
         """Verify any new documents in the directory, and announce them."""
@@ -83,30 +83,30 @@ class DocumentSynchronizer:
         except (Refusal, OSError) as error:
             self._log.log_throttled("error", "domain_directory_not_followed", reason=f"{type(error).__name__}: {error}")
         is_new = self._domain.state.version != self._state.version
-        installing_token = self._documents.installing_token
+        installing_token = self._documents.pending_domain_token
         if is_new or installing_token != self._installing_token:
             self._state, self._installing_token = self._domain.state, installing_token
             self._on_change(
                 self._state,
                 None
                 if installing_token is None
-                else await asyncio.to_thread(self._verify_installing_state, installing_token),
+                else await asyncio.to_thread(self._verify_pending_domain_token, installing_token),
             )
         if is_new:
-            self.newest = links.LatestVersionNotice(self._state.version, self._domain.hash)
-            self._announce()
+            self.newest = links.LatestDomainVersionNotice(self._state.version, self._domain.hash)
+            self._send_status_to_all_hosts()
 
-    def _verify_installing_state(self, token: bytes) -> DomainState | None:
+    def _verify_pending_domain_token(self, token: bytes) -> DomainState | None:
         """Verify an approved domain token that is not installed yet, and return the domain state in it.
 
         Returns None unless the token is a valid next version of the domain.
         """
         try:
-            return verify_next_token(self._domain.state, self._domain.hash, token, None).state
+            return verify_next_domain_token(self._domain.state, self._domain.hash, token, None).state
         except Refusal:
             return None
 
-    def add_exchange(self, exchange: "DocumentExchange") -> None:
+    def add_connection(self, exchange: "DomainSyncConnection") -> None:
         """Start announcing new domain versions on a connection to another host.
 
         If there are too many connections with that host, the oldest connection is closed.
@@ -114,38 +114,38 @@ class DocumentSynchronizer:
         same_host = [other for other in self._exchanges if other.key == exchange.key]
         self._exchanges.append(exchange)
         if len(same_host) >= MAX_SYNC_CONNECTIONS_PER_HOST:
-            self.remove_exchange(same_host[0])
+            self.remove_connection(same_host[0])
             same_host[0].close()
         exchange.send(self.newest)
         self._announce_hosts([exchange])
 
-    def remove_exchange(self, exchange: "DocumentExchange") -> None:
+    def remove_connection(self, exchange: "DomainSyncConnection") -> None:
         """Stop announcing new domain versions on a connection to another host."""
         if exchange in self._exchanges:
             self._exchanges.remove(exchange)
 
-    def compare_versions(self, exchange: "DocumentExchange", theirs: links.LatestVersionNotice) -> None:
+    def compare_versions(self, exchange: "DomainSyncConnection", theirs: links.LatestDomainVersionNotice) -> None:
         """Fetch the next version of the domain configuration if the other host is ahead of this one.
 
         Logs an error if the two hosts have different contents for the same version number.
         """
         if theirs.version > self.newest.version:
             members = tuple(member.id for member in self._state.members)
-            exchange.send(links.FetchVersionRequest(self.newest.version + 1, members))
+            exchange.send(links.DomainVersionRequest(self.newest.version + 1, members))
         elif self._get_token_hash(theirs.version) not in {None, theirs.hash}:
-            self._report_fork(exchange)
+            self._log_diverged_domain_history(exchange)
 
-    def send_documents(self, exchange: "DocumentExchange", request: links.FetchVersionRequest) -> None:
+    def send_domain_version(self, exchange: "DomainSyncConnection", request: links.DomainVersionRequest) -> None:
         """Send another host the domain version that it requested, if this host has that version.
 
         The response contains the domain token, and the security modules' signed promises to install it.
         """
-        token = self._documents.token(request.version)
+        token = self._documents.read_domain_token(request.version)
         if token is not None:
-            promises = self._documents.promises(request.version, map(ModuleId, request.members))
-            exchange.send(links.FetchVersionResponse(request.version, token, tuple(promises.values())))
+            promises = self._documents.read_promises_to_install(request.version, map(ModuleId, request.members))
+            exchange.send(links.DomainVersionResponse(request.version, token, tuple(promises.values())))
 
-    def enqueue_documents(self, exchange: "DocumentExchange", received: links.FetchVersionResponse) -> None:
+    def enqueue_domain_version(self, exchange: "DomainSyncConnection", received: links.DomainVersionResponse) -> None:
         """Queue a domain version that another host has sent, so that ``run`` verifies and stores it.
 
         It is discarded if the queue is full, or if it does not directly follow this host's newest version.
@@ -153,21 +153,21 @@ class DocumentSynchronizer:
         if received.version == self.newest.version + 1 and not self._received.full():
             self._received.put_nowait((exchange, received))
 
-    def _report_fork(self, exchange: "DocumentExchange") -> None:
+    def _log_diverged_domain_history(self, exchange: "DomainSyncConnection") -> None:
         # Logging a value that the other host chooses, such as its version, would let it flood the log.
         self._log.log_throttled("error", "domain_forked", host=exchange.host, newest=self.newest.version)
 
-    def _announce(self) -> None:
+    def _send_status_to_all_hosts(self) -> None:
         for exchange in self._exchanges:
             exchange.send(self.newest)
         self._announce_hosts(self._exchanges)
 
-    def _announce_hosts(self, exchanges: Iterable["DocumentExchange"]) -> None:
+    def _announce_hosts(self, exchanges: Iterable["DomainSyncConnection"]) -> None:
         """Send the known host addresses to each host that does not have the current list yet.
 
         Does nothing until the upgrade to version 0.3 is finished, because earlier versions cannot read such a list.
         """
-        if self._documents.format_level < links.MIN_FORMAT_LEVEL_FOR_HOST_LISTS:
+        if self._documents.format_level < links.MIN_FORMAT_LEVEL_FOR_DISCOVERY:
             return
         announcement = self.hosts.build_announcement()
         for exchange in exchanges:
@@ -175,8 +175,8 @@ class DocumentSynchronizer:
                 exchange.announced_hosts = announcement
                 exchange.send(announcement)
 
-    async def _store_fetched_documents(
-        self, exchange: "DocumentExchange", received: links.FetchVersionResponse
+    async def _store_fetched_domain_version(
+        self, exchange: "DomainSyncConnection", received: links.DomainVersionResponse
     ) -> None:
         """Verify a domain version that another host has sent, write it to disk, and request the following version."""
         await self.refresh()  # first, so that no valid local document is overwritten
@@ -186,7 +186,7 @@ class DocumentSynchronizer:
         try:
             await asyncio.to_thread(self._verify_and_publish, received)
         except WrongPredecessor:
-            self._report_fork(exchange)
+            self._log_diverged_domain_history(exchange)
         except Refusal as refusal:
             self._log.log_throttled("error", "documents_refused", reason=type(refusal).__name__, **log_fields)
         except OSError as error:
@@ -197,29 +197,31 @@ class DocumentSynchronizer:
             if exchange.newest is not None:
                 self.compare_versions(exchange, exchange.newest)
 
-    def _verify_and_publish(self, received: links.FetchVersionResponse) -> None:
+    def _verify_and_publish(self, received: links.DomainVersionResponse) -> None:
         state, previous_hash = self._domain.state, self._domain.hash
-        successor = verify_next_token(state, previous_hash, received.token, None)
-        require_install_promises(state, previous_hash, successor, received.promises)
-        promises = {ModuleId(promise.CODEC.decode(encoded).member): encoded for encoded in received.promises}
+        successor = verify_next_domain_token(state, previous_hash, received.token, None)
+        require_promises_to_install_domain_token(state, previous_hash, successor, received.promises)
+        promises = {
+            ModuleId(promise.PROMISE_TO_INSTALL_CODEC.decode(encoded).member): encoded for encoded in received.promises
+        }
         self._documents.publish_installed_token(received.version, received.token, promises)
 
     def _get_token_hash(self, version: int) -> bytes | None:
         """Return the hash of the domain token with this version number; None if this host lacks that token."""
         if version in {0, self.newest.version}:
             return self.newest.hash if version else self._state.domain
-        token = self._documents.token(version)
+        token = self._documents.read_domain_token(version)
         return None if token is None else hash_token(token)
 
 
-class DocumentExchange(ChannelHandler):
+class DomainSyncConnection(ChannelHandler):
     """A connection that synchronizes domain documents with one other host. Both ends run the same code."""
 
-    def __init__(self, documents: DocumentSynchronizer, host: str, *, accepted: bool) -> None:
+    def __init__(self, documents: DomainVersionSynchronizer, host: str, *, accepted: bool) -> None:
         """``accepted`` is whether the other host opened the connection."""
         self.host = host
         self.key = (host, accepted)
-        self.newest: links.LatestVersionNotice | None = None
+        self.newest: links.LatestDomainVersionNotice | None = None
         """The newest domain version that the other host has."""
         self.announced_hosts: links.HostList | None = None
         """The host addresses last sent to the other host."""
@@ -242,7 +244,7 @@ class DocumentExchange(ChannelHandler):
     def on_channel_open(self, channel: Channel) -> None:
         """Start the exchange by announcing the newest version."""
         self._channel = channel
-        self._documents.add_exchange(self)
+        self._documents.add_connection(self)
 
     def on_channel_message(self, message: Buffer) -> None:
         """Handle a message; close the connection if it is invalid."""
@@ -251,20 +253,20 @@ class DocumentExchange(ChannelHandler):
         except Refusal:
             self.close()
             return
-        if isinstance(decoded, links.LatestVersionNotice):
+        if isinstance(decoded, links.LatestDomainVersionNotice):
             self.newest = decoded
             self.started.set()
             self._documents.compare_versions(self, decoded)
-        elif isinstance(decoded, links.FetchVersionRequest):
-            self._documents.send_documents(self, decoded)
+        elif isinstance(decoded, links.DomainVersionRequest):
+            self._documents.send_domain_version(self, decoded)
         elif isinstance(decoded, links.HostList):
             self._documents.hosts.merge_announcement(self.host, decoded)
         else:
-            self._documents.enqueue_documents(self, decoded)
+            self._documents.enqueue_domain_version(self, decoded)
 
     def on_channel_close(self) -> None:
         """End the exchange."""
         self._channel = None
-        self._documents.remove_exchange(self)
+        self._documents.remove_connection(self)
         self.started.set()
         self.ended.set()

@@ -28,14 +28,14 @@ def enable_dead_peer_detection(connection: socket.socket) -> None:
     connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, DEAD_PEER_TIMEOUT_SECONDS * 1000)
 
 
-class ForwardingProtocol(asyncio.Protocol):
+class TunnelEndpoint(asyncio.Protocol):
     """One end of a connection that is forwarded between hosts. Data that arrives before ``pair_with`` is buffered."""
 
-    def __init__(self, on_connected: Callable[["ForwardingProtocol"], None] | None = None) -> None:
+    def __init__(self, on_connected: Callable[["TunnelEndpoint"], None] | None = None) -> None:
         """``on_connected`` is called when the connection is open."""
-        self.on_closed: Callable[[ForwardingProtocol], None] | None = None
+        self.on_closed: Callable[[TunnelEndpoint], None] | None = None
         """Called when the connection has closed."""
-        self.other: ForwardingProtocol | None = None
+        self.other: TunnelEndpoint | None = None
         """The end that receives this end's data."""
         self.early_data = bytearray()
         """Data received before ``pair_with`` or ``switch_to_handler``."""
@@ -48,7 +48,7 @@ class ForwardingProtocol(asyncio.Protocol):
         """The open connection; None if it is not open, or is closing."""
         return None if self._transport is None or self._transport.is_closing() else self._transport
 
-    def join(self, other: "ForwardingProtocol") -> None:
+    def pair_with(self, other: "TunnelEndpoint") -> None:
         """Start forwarding between both ends. When either closes, the other closes too."""
         self.other, other.other = other, self
         for end, opposite in ((self, other), (other, self)):

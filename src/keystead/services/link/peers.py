@@ -9,9 +9,9 @@ from keystead.core.backoff import Backoff
 from keystead.core.ports import Randomness
 from keystead.core.protocols import links
 from keystead.errors import PeerUnavailable, Refusal
-from keystead.services.link.documents import DocumentExchange, DocumentSynchronizer, EventLog
-from keystead.services.link.forwarding import ForwardingProtocol, enable_dead_peer_detection
-from keystead.services.link.trust import LinkAuthenticator
+from keystead.services.link.documents import DomainSyncConnection, DomainVersionSynchronizer, EventLog
+from keystead.services.link.forwarding import TunnelEndpoint, enable_dead_peer_detection
+from keystead.services.link.trust import PeerHostAuthenticator
 from keystead.transport.acceptor import Acceptor
 from keystead.transport.unix import BoundSocket
 
@@ -33,7 +33,7 @@ class PeerAddress(NamedTuple):
 class Peer:
     """The link service of another host."""
 
-    def __init__(self, address: PeerAddress, trust: LinkAuthenticator, log: EventLog) -> None:
+    def __init__(self, address: PeerAddress, trust: PeerHostAuthenticator, log: EventLog) -> None:
         """Connections are opened on demand."""
         self.name = address.name
         self.is_connected = False
@@ -42,9 +42,9 @@ class Peer:
         self._trust = trust
         self._log = log
 
-    async def connect(self, opening: links.Opening) -> ForwardingProtocol:
+    async def connect(self, opening: links.Opening) -> TunnelEndpoint:
         """Open a new connection and send ``opening`` as its first message; raises PeerUnavailable."""
-        end = ForwardingProtocol()
+        end = TunnelEndpoint()
         try:
             async with asyncio.timeout(CONNECT_TIMEOUT_SECONDS):
                 await asyncio.get_running_loop().create_connection(
@@ -54,7 +54,7 @@ class Peer:
                     ssl=self._trust.get_client_context(self.name),
                     server_hostname="",
                 )
-            self._trust.admit(end, self.name)
+            self._trust.authenticate_connection(end, self.name)
         except (OSError, UnicodeError) as error:  # a host name can be invalid
             reason = getattr(error, "strerror", None) or str(error) or "it does not answer"
             raise PeerUnavailable(f"host {self.name} cannot be reached: {reason}") from None
@@ -67,19 +67,19 @@ class Peer:
         end.write(len(message).to_bytes(4, "big") + message)
         return end
 
-    async def exchange_documents(self, documents: DocumentSynchronizer, randomness: Randomness) -> None:
+    async def exchange_documents(self, documents: DomainVersionSynchronizer, randomness: Randomness) -> None:
         """Keep a connection open that synchronizes domain documents with the other host, until cancelled."""
         loop = asyncio.get_running_loop()
         backoff = Backoff(jitter=randomness)
         while True:
             started = loop.time()
             try:
-                end = await self.connect(links.DomainDocumentSyncRequest(documents.domain))
+                end = await self.connect(links.StartDomainSyncRequest(documents.domain))
             except PeerUnavailable as error:
                 self._log.log_throttled("warning", "host_unreachable", host=self.name, reason=str(error))
             else:
                 tls_fields = _describe_tls(end)
-                exchange = DocumentExchange(documents, self.name, accepted=False)
+                exchange = DomainSyncConnection(documents, self.name, accepted=False)
                 end.switch_to_handler(exchange)
                 await exchange.started.wait()
                 if exchange.newest is None:  # in TLS 1.3, a client learns of its rejection only after the handshake
@@ -107,7 +107,7 @@ class RemoteService:
         self._bound = bound
         self._log = log
         self._connecting: set[asyncio.Task[None]] = set()
-        self._acceptor = Acceptor(bound.socket, lambda: ForwardingProtocol(self._start_forwarding), lambda: False)
+        self._acceptor = Acceptor(bound.socket, lambda: TunnelEndpoint(self._start_forwarding), lambda: False)
 
     async def close(self) -> None:
         """Accept no more connections, and release the address. Open connections stay."""
@@ -116,14 +116,14 @@ class RemoteService:
             task.cancel()
         self._bound.release()
 
-    def _start_forwarding(self, local: ForwardingProtocol) -> None:
+    def _start_forwarding(self, local: TunnelEndpoint) -> None:
         task = asyncio.get_running_loop().create_task(self._forward(local))
         self._connecting.add(task)
         task.add_done_callback(self._connecting.discard)
 
-    async def _forward(self, local: ForwardingProtocol) -> None:
+    async def _forward(self, local: TunnelEndpoint) -> None:
         try:
-            local.join(await self._peer.connect(self._opening))
+            local.pair_with(await self._peer.connect(self._opening))
         except PeerUnavailable as error:
             self._log.log_throttled("warning", "host_unreachable", host=self._peer.name, reason=str(error))
             local.abort()
@@ -134,8 +134,8 @@ class PeerRegistry:
 
     def __init__(
         self,
-        trust: LinkAuthenticator,
-        documents: DocumentSynchronizer,
+        trust: PeerHostAuthenticator,
+        documents: DomainVersionSynchronizer,
         bind: Callable[[str, str], BoundSocket],
         randomness: Randomness,
         log: EventLog,
@@ -174,7 +174,7 @@ class PeerRegistry:
             self._services[address, service] = RemoteService(peer, service, bound, self._log)
 
 
-def _describe_tls(end: ForwardingProtocol) -> dict[str, Any]:
+def _describe_tls(end: TunnelEndpoint) -> dict[str, Any]:
     """Return a connection's cipher and, from Python 3.15, its key exchange group, as log fields."""
     tls: ssl.SSLObject | None = None if end.transport is None else end.transport.get_extra_info("ssl_object")
     if tls is None:

@@ -17,11 +17,11 @@ class ReadinessTracker:
     def __init__(self, clock: Clock) -> None:
         """Start with no ready front end."""
         self._clock = clock
-        self._ready: set[FrontEndConnection] = set()
+        self._ready: set[FrontEndReadinessHandler] = set()
 
     def accept(self) -> ChannelHandler:
         """Return a handler for the connection on which a front end reports that it is ready."""
-        return FrontEndConnection(self._ready)
+        return FrontEndReadinessHandler(self._ready)
 
     async def build_report(self) -> MonitoringReport:
         """Return the report for other hosts: time, readiness, and the earliest certificate expiry."""
@@ -34,10 +34,10 @@ class ReadinessTracker:
         return MonitoringReport(problem, tuple(samples))
 
 
-class FrontEndConnection(ChannelHandler):
+class FrontEndReadinessHandler(ChannelHandler):
     """The connection of a front end that can serve requests."""
 
-    def __init__(self, ready: "set[FrontEndConnection]") -> None:
+    def __init__(self, ready: "set[FrontEndReadinessHandler]") -> None:
         self._ready = ready
         self.certificate_expires: float | None = None
         """When the front end's TLS certificate expires, in Unix seconds, as it last reported."""

@@ -7,10 +7,10 @@ from typing import Final
 
 from keystead.core.protocols import links
 from keystead.errors import Refusal
-from keystead.services.link.documents import DocumentExchange, DocumentSynchronizer, EventLog
-from keystead.services.link.forwarding import ForwardingProtocol, enable_dead_peer_detection
+from keystead.services.link.documents import DomainSyncConnection, DomainVersionSynchronizer, EventLog
+from keystead.services.link.forwarding import TunnelEndpoint, enable_dead_peer_detection
 from keystead.services.link.readiness import ReadinessTracker
-from keystead.services.link.trust import LinkAuthenticator
+from keystead.services.link.trust import PeerHostAuthenticator
 from keystead.transport.acceptor import Acceptor
 from keystead.transport.monitoring import ReportSender
 from keystead.transport.unix import parse_socket_path
@@ -27,9 +27,9 @@ class LinkServer:
     def __init__(
         self,
         listener: socket.socket,
-        trust: LinkAuthenticator,
+        trust: PeerHostAuthenticator,
         offers: Mapping[str, str],
-        documents: DocumentSynchronizer,
+        documents: DomainVersionSynchronizer,
         readiness: ReadinessTracker,
         log: EventLog,
         timeout_seconds: float = HANDSHAKE_TIMEOUT_SECONDS,
@@ -61,7 +61,7 @@ class LinkServer:
     def admit(self, end: "IncomingConnectionProtocol") -> str | None:
         """Return the name of the other host; close the connection and return None if it is not trusted."""
         try:
-            return self._trust.admit(end)
+            return self._trust.authenticate_connection(end)
         except Refusal as refusal:
             self._log.log_throttled("warning", "link_refused", reason=str(refusal))
             end.abort()
@@ -75,9 +75,9 @@ class LinkServer:
             self._log.log_throttled("warning", "link_refused", host=host, reason=str(refusal))
             end.abort()
             return
-        if isinstance(opening, links.DomainDocumentSyncRequest):
+        if isinstance(opening, links.StartDomainSyncRequest):
             if opening.domain == self._documents.domain:
-                end.switch_to_handler(DocumentExchange(self._documents, host, accepted=True))
+                end.switch_to_handler(DomainSyncConnection(self._documents, host, accepted=True))
             else:
                 self._log.log_throttled("warning", "link_refused", host=host, reason="it belongs to another domain")
                 end.abort()
@@ -91,18 +91,18 @@ class LinkServer:
             self._log.log_throttled("warning", "service_not_offered", host=host)  # service names could flood the log
             end.abort()
 
-    async def _forward(self, end: ForwardingProtocol, service: str) -> None:
-        local, path = ForwardingProtocol(), parse_socket_path(self.offers[service])
+    async def _forward(self, end: TunnelEndpoint, service: str) -> None:
+        local, path = TunnelEndpoint(), parse_socket_path(self.offers[service])
         try:
             await asyncio.get_running_loop().create_unix_connection(lambda: local, str(path))
         except OSError as error:
             self._log.log_throttled("warning", "service_unavailable", service=service, reason=error.strerror)
             end.abort()
         else:
-            end.join(local)
+            end.pair_with(local)
 
 
-class IncomingConnectionProtocol(ForwardingProtocol):
+class IncomingConnectionProtocol(TunnelEndpoint):
     """This host's end of a connection from another host. The first message states the connection's purpose."""
 
     def __init__(self, server: LinkServer, timeout_seconds: float) -> None:

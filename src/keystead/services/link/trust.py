@@ -12,13 +12,13 @@ from keystead.core.domain.state import DomainState, Operator, Permission
 from keystead.errors import NotPermitted, PeerUnavailable
 from keystead.primitives import operator_certificates
 from keystead.primitives.openssh import ED25519_KEY_TYPE, OperatorKey
-from keystead.services.link.forwarding import ForwardingProtocol
+from keystead.services.link.forwarding import TunnelEndpoint
 
-MAX_CONNECTIONS_PER_LINK: Final = 256
+MAX_INCOMING_CONNECTIONS_PER_HOST: Final = 256
 """Limit per remote link service. Counts only connections that the other side opened."""
 
 
-class LinkAuthenticator:
+class PeerHostAuthenticator:
     """Tracks the link services that are operators of the domain, and the open connections with them."""
 
     def __init__(self, key: OperatorKey, state: DomainState) -> None:
@@ -26,13 +26,13 @@ class LinkAuthenticator:
         self._key = key
         self._links: Mapping[bytes, Operator] = {}
         """The trusted link services, by raw Ed25519 public key."""
-        self._connections: dict[ForwardingProtocol, tuple[Operator, bool]] = {}
+        self._connections: dict[TunnelEndpoint, tuple[Operator, bool]] = {}
         """Each connection's operator, and whether the other host opened it."""
         self._client_contexts: dict[str, ssl.SSLContext] = {}
         """TLS contexts for outgoing connections, by host name."""
         self.server_context = self._newest_server_context = self._create_context(ssl.PROTOCOL_TLS_SERVER, ())
         """The TLS context that the listener is created with. Its SNI callback switches connections to the newest."""
-        self.server_context.sni_callback = self._select_newest_context
+        self.server_context.sni_callback = self._switch_to_current_tls_context
         self.set_domain_state(state)
 
     def set_domain_state(self, state: DomainState, installing: DomainState | None = None) -> None:
@@ -47,19 +47,19 @@ class LinkAuthenticator:
             if domain_state
             for link in domain_state.get_operators_with(Permission.LINK).values()
         ]
-        links = {link.public.ed25519: link for link in listed if link.public.kind == ED25519_KEY_TYPE}
+        links = {link.public_key.ed25519: link for link in listed if link.public_key.kind == ED25519_KEY_TYPE}
         if links == self._links:
             return
         self._links = links
         self._newest_server_context = self._create_context(ssl.PROTOCOL_TLS_SERVER, links)
         self._client_contexts = {}
         for end, (operator, _) in list(self._connections.items()):
-            if operator.public.ed25519 not in links:
+            if operator.public_key.ed25519 not in links:
                 end.abort()
 
     def is_other_host_in_domain(self, host: str) -> bool:
         """Return whether ``host`` is the name of a trusted host other than this one."""
-        own = self._key.public.ed25519
+        own = self._key.public_key.ed25519
         return any(link.name == host for key, link in self._links.items() if key != own)
 
     def get_client_context(self, host: str) -> ssl.SSLContext:
@@ -71,7 +71,7 @@ class LinkAuthenticator:
             self._client_contexts[host] = self._create_context(ssl.PROTOCOL_TLS_CLIENT, keys)
         return self._client_contexts[host]
 
-    def admit(self, end: ForwardingProtocol, host: str | None = None) -> str:
+    def authenticate_connection(self, end: TunnelEndpoint, host: str | None = None) -> str:
         """Authenticate a new connection and return the other host's name.
 
         The connection is closed later if the domain removes that host.
@@ -87,7 +87,7 @@ class LinkAuthenticator:
         if operator is None or host not in {None, operator.name}:
             raise NotPermitted("the peer is not a link service of this domain, or not the expected one")
         connection = operator, host is None
-        if host is None and list(self._connections.values()).count(connection) >= MAX_CONNECTIONS_PER_LINK:
+        if host is None and list(self._connections.values()).count(connection) >= MAX_INCOMING_CONNECTIONS_PER_HOST:
             raise NotPermitted(f"the link service of host {operator.name} has opened too many connections")
         self._connections[end] = connection
         end.on_closed = self._remove_connection
@@ -98,10 +98,10 @@ class LinkAuthenticator:
         for end in list(self._connections):
             end.abort()
 
-    def _remove_connection(self, end: ForwardingProtocol) -> None:
+    def _remove_connection(self, end: TunnelEndpoint) -> None:
         self._connections.pop(end, None)
 
-    def _select_newest_context(
+    def _switch_to_current_tls_context(
         self, connection: ssl.SSLSocket | ssl.SSLObject, _name: str | None, _: ssl.SSLContext
     ) -> None:
         """Make a new connection use the TLS context that trusts the current list of hosts.

@@ -53,6 +53,6 @@ class AuditExportConnection(ArchiverConnection):
         # Find the end first: doing so can update ``separated_by_account_since``.
         end = module.trail.get_account_chain_head(account)
         statement = SignedAuditChainHead(
-            module.identity.id, module.clock.now(), account, end, module.trail.per_account_chains_start_time
+            module.identity.id, module.clock.now(), account, end, module.trail.separated_by_account_since
         )
         return SIGNED_CHAIN_HEAD_CODEC.encode(statement, module.identity.signing.sign_ed25519)

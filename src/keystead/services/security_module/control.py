@@ -8,12 +8,12 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from keystead.core.format_level import MAX_SUPPORTED_FORMAT_LEVEL, parse_level_from_nonce
+from keystead.core.format_level import MAX_SUPPORTED_FORMAT_LEVEL, parse_advertised_format_level
 from keystead.core.protocols.module_session import handshake, messages
 from keystead.core.protocols.module_session.connection import ModuleSideConnection
 from keystead.core.protocols.module_session.messages import Request, Response
 from keystead.identifiers import OperatorId
-from keystead.primitives.labels import Label
+from keystead.primitives.labels import DomainSeparationLabel
 from keystead.services.security_module import damaged_keys, key_maintenance
 from keystead.services.security_module.module import SecurityModule
 
@@ -44,8 +44,11 @@ def handle_message(module: SecurityModule, connection: ModuleSideConnection, req
             if session.owner.operator in module.serve_operators:
                 # Without an audit trail the module can serve no request, so the front end should pick another one.
                 module.trail.require_writable_disk()
-            attached = connection.attach(request, session.owner, session.key.view, now)
-            module.client_levels[connection] = session.owner.operator, parse_level_from_nonce(request.client_nonce)
+            attached = connection.attach_session(request, session.owner, session.key.view, now)
+            module.client_levels[connection] = (
+                session.owner.operator,
+                parse_advertised_format_level(request.client_nonce),
+            )
             return attached
         case _:
             if isinstance(request, _KEY_RECORD_MESSAGES):
@@ -68,16 +71,16 @@ def _negotiate_session(
 
 def _get_public_identity(module: SecurityModule, _request: messages.Identify, _now: int) -> Response:
     identity = module.identity
-    public, sealing = identity.signing.public, identity.encode_public_sealing_key(identity.sealing)
+    public, sealing = identity.signing.public_key, identity.encode_public_sealing_key(identity.sealing)
     return messages.PublicIdentity(public.ed25519, public.mldsa65, sealing, identity.slot, identity.fingerprint)
 
 
 def _sign_initial_domain_state(module: SecurityModule, request: messages.SignGenesis, _now: int) -> Response:
-    return messages.GenesisSignatureResponse(module.membership.sign_genesis(request.genesis))
+    return messages.GenesisSignatureResponse(module.membership.sign_genesis_document(request.genesis))
 
 
 def _install_initial_domain_state(module: SecurityModule, request: messages.AdoptGenesis, _now: int) -> Response:
-    module.membership.adopt_genesis(request.genesis)
+    module.membership.install_genesis_document(request.genesis)
     return _build_installation_response(module)
 
 
@@ -87,7 +90,7 @@ def _build_next_domain_token(module: SecurityModule, request: messages.Propose, 
 
 def _promise_to_install_token(module: SecurityModule, request: messages.PromiseSuccessor, now: int) -> Response:
     return messages.InstallPromiseResponse(
-        module.membership.promise_to_install(request.token, request.abandonment_proof, now)
+        module.membership.promise_to_install_domain_token(request.token, request.abandonment_proof, now)
     )
 
 
@@ -97,7 +100,9 @@ def _install_domain_token(module: SecurityModule, request: messages.Ingest, now:
 
 
 def _confirm_token_abandonment(module: SecurityModule, request: messages.ReleaseSuccessor, now: int) -> Response:
-    return messages.AbandonConfirmationResponse(module.membership.confirm_token_abandonment(request.approved, now))
+    return messages.AbandonConfirmationResponse(
+        module.membership.consent_to_abandon_domain_token(request.approved, now)
+    )
 
 
 def _propose_new_sealing_key(module: SecurityModule, request: messages.MakeOffer, _now: int) -> Response:
@@ -110,17 +115,17 @@ def _attest_sealing_key_destruction(
     return messages.SealingKeyDestructionResponse(module.membership.attest_sealing_key_destruction())
 
 
-def _sign_shredding_receipt(module: SecurityModule, request: messages.SignReceipt, _now: int) -> Response:
+def _sign_key_shredding_receipt(module: SecurityModule, request: messages.SignReceipt, _now: int) -> Response:
     return key_maintenance.sign_shredding_receipt(module, request)
 
 
 def _attest_key_expiry(module: SecurityModule, request: messages.AttestDue, now: int) -> Response:
     return messages.ExpiryStatementsResponse(
-        tuple(key_maintenance.attest_deletion_or_expiry_due(module, head, now) for head in request.heads)
+        tuple(key_maintenance.attest_that_key_may_be_destroyed(module, head, now) for head in request.heads)
     )
 
 
-def _apply_scheduled_deletion(module: SecurityModule, request: messages.EndDue, now: int) -> Response:
+def _delete_key_or_expired_material(module: SecurityModule, request: messages.EndDue, now: int) -> Response:
     return messages.ScheduledDeletionResponse(key_maintenance.apply_scheduled_deletion(module, request, now))
 
 
@@ -142,7 +147,9 @@ def _read_queued_key_changes(module: SecurityModule, request: messages.ReadForwa
     # The coordinator stores these changes. The signature stops the link service (T13), which relays them between hosts,
     # from forging them.
     signed = messages.encode_changes_for_signing(module.incarnation, request.after, found)
-    return replace(found, signature=module.identity.signing.sign_ed25519(Label.FORWARDED_CHANGES, signed))
+    return replace(
+        found, signature=module.identity.signing.sign_ed25519(DomainSeparationLabel.FORWARDED_CHANGES, signed)
+    )
 
 
 def _read_disk_space(module: SecurityModule, _request: messages.ReadDiskSpace, _now: int) -> Response:
@@ -150,16 +157,20 @@ def _read_disk_space(module: SecurityModule, _request: messages.ReadDiskSpace, _
     return messages.DiskSpace(module.identity.id, usage.size, usage.free, usage.disk)
 
 
-def _read_token_promised_for_install(module: SecurityModule, _request: messages.ReadPromised, _now: int) -> Response:
-    return messages.DomainTokenResponse(module.membership.promised_token)
+def _get_pending_or_current_domain_token(
+    module: SecurityModule, _request: messages.ReadPromised, _now: int
+) -> Response:
+    return messages.DomainTokenResponse(module.membership.pending_or_current_domain_token)
 
 
-def _export_token_key_to_new_member(module: SecurityModule, request: messages.ExportRandomKey, _now: int) -> Response:
-    return messages.ExportedTokenKeyResponse(module.membership.export_token_key(request.statement))
+def _share_domain_keys_with_new_member(
+    module: SecurityModule, request: messages.ExportRandomKey, _now: int
+) -> Response:
+    return messages.ExportedTokenKeyResponse(module.membership.share_domain_keys_with_new_member(request.statement))
 
 
-def _import_token_key_from_member(module: SecurityModule, request: messages.ImportRandomKey, _now: int) -> Response:
-    module.membership.import_token_key(request.sealed)
+def _receive_domain_keys_from_member(module: SecurityModule, request: messages.ImportRandomKey, _now: int) -> Response:
+    module.membership.receive_domain_keys_from_member(request.sealed)
     return _build_installation_response(module)
 
 
@@ -176,14 +187,14 @@ def _apply_replication_message(module: SecurityModule, request: messages.ApplyRe
 
 
 def _report_key_store_key_states(module: SecurityModule, request: messages.ReportBoundKeys, now: int) -> Response:
-    return messages.KeyStoreKeyStatesResponse(key_maintenance.report_key_store_key_states(module, request.keys, now))
+    return messages.KeyStoreKeyStatesResponse(key_maintenance.report_key_states_to_key_store(module, request.keys, now))
 
 
 def _find_damaged_record_parts(module: SecurityModule, request: messages.FindDamage, _now: int) -> Response:
     return damaged_keys.find_damaged_parts(module, request)
 
 
-def _raise_format_level(module: SecurityModule, request: messages.UseFormatLevel, _now: int) -> Response:
+def _allow_newer_data_formats(module: SecurityModule, request: messages.UseFormatLevel, _now: int) -> Response:
     module.vault.permitted_level.raise_to(request.level)
     clients: dict[OperatorId, int] = {}
     for operator, level in module.client_levels.values():
@@ -194,7 +205,7 @@ def _raise_format_level(module: SecurityModule, request: messages.UseFormatLevel
 def _build_installation_response(module: SecurityModule) -> messages.InstallationResponse:
     current = module.membership.installed_domain
     return messages.InstallationResponse(
-        current.state.version, current.hash, module.membership.sign_installation_statement()
+        current.state.version, current.hash, module.membership.confirm_installed_domain_token()
     )
 
 
@@ -208,22 +219,22 @@ _HANDLERS: Final[Mapping[type[Request], Callable[[SecurityModule, Any, int], Res
     messages.ReleaseSuccessor: _confirm_token_abandonment,
     messages.MakeOffer: _propose_new_sealing_key,
     messages.AttestDestruction: _attest_sealing_key_destruction,
-    messages.SignReceipt: _sign_shredding_receipt,
+    messages.SignReceipt: _sign_key_shredding_receipt,
     messages.AttestDue: _attest_key_expiry,
-    messages.EndDue: _apply_scheduled_deletion,
+    messages.EndDue: _delete_key_or_expired_material,
     messages.RotateDue: _rotate_due_keys,
     messages.ReadAlarm: _read_tamper_alarm,
     messages.ReadForwardedChanges: _read_queued_key_changes,
-    messages.ReadPromised: _read_token_promised_for_install,
+    messages.ReadPromised: _get_pending_or_current_domain_token,
     messages.ReadDiskSpace: _read_disk_space,
-    messages.ExportRandomKey: _export_token_key_to_new_member,
-    messages.ImportRandomKey: _import_token_key_from_member,
+    messages.ExportRandomKey: _share_domain_keys_with_new_member,
+    messages.ImportRandomKey: _receive_domain_keys_from_member,
     messages.FindPendingReplication: _find_pending_replication,
     messages.WriteReplication: _prepare_replication_step,
     messages.ApplyReplication: _apply_replication_message,
     messages.ReportBoundKeys: _report_key_store_key_states,
     messages.FindDamage: _find_damaged_record_parts,
     messages.DiscardDamage: damaged_keys.discard_damaged_parts,
-    messages.UseFormatLevel: _raise_format_level,
+    messages.UseFormatLevel: _allow_newer_data_formats,
 }
 """Handlers of the messages that do not depend on the connection."""

@@ -10,7 +10,7 @@ import msgspec
 from keystead.core.domain.change_request import DiscardDamagedKeys
 from keystead.core.domain.succession import verify_approved_change
 from keystead.core.keys.imported import remove_material
-from keystead.core.keys.next_state import build_next_state, build_token_digest_fields
+from keystead.core.keys.next_state import build_next_state, update_digests_of_wrapped_material
 from keystead.core.keys.record import KeyRecord, KeyTokenChange, KeyTransaction, VerifiedKeyRecord
 from keystead.core.protocols.module_session.messages import (
     DiscardDamage,
@@ -86,7 +86,7 @@ def discard_damaged_parts(module: SecurityModule, request: DiscardDamage, now: i
     remaining = msgspec.structs.replace(
         key.metadata, **remove_material(key.metadata, damaged, module.vault.newest_domain_key)
     )
-    fields = build_token_digest_fields(remaining, examined.rewrapped)
+    fields = update_digests_of_wrapped_material(remaining, examined.rewrapped)
     module.event_log.log(
         "damage discarded", key=key.metadata.key_id, account=key.metadata.account, versions=" ".join(map(str, damaged))
     )
@@ -100,7 +100,7 @@ def _examine_record(module: SecurityModule, record: KeyRecord) -> _DamageReport 
     try:
         key = module.vault.open_record(KeyRecord(record.head, {}, {}))
     except RecordError as error:
-        _raise_if_retired(error)
+        _raise_if_domain_key_is_retired(error)
         return None
     named_tokens = {version.number: version.token for version in key.metadata.all_versions if version.has_material}
     intact = {number: token for number, token in record.tokens.items() if named_tokens.get(number) == sha256(token)}
@@ -120,11 +120,11 @@ def _try_rewrap_token(module: SecurityModule, key: VerifiedKeyRecord, version: i
     try:
         return module.vault.rewrap_token(key, version)
     except RecordError as error:
-        _raise_if_retired(error)
+        _raise_if_domain_key_is_retired(error)
         return None
 
 
-def _raise_if_retired(error: RecordError) -> None:
+def _raise_if_domain_key_is_retired(error: RecordError) -> None:
     """Raise RetiredKey if the record is intact but its domain key is retired.
 
     Retirement of a domain key can be undone, so such a record does not count as damaged.

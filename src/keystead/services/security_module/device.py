@@ -70,7 +70,7 @@ class Hsm:
         """
         return HsmKeyHandle(self, device.UnwrapKeyRequest(wrapped, name))
 
-    def generate(self, name: str) -> "HsmKeyHandle":
+    def generate_key(self, name: str) -> "HsmKeyHandle":
         """Generate a key with the label ``name`` in the device."""
         created = self.call(device.GenerateKeyResponse, device.GenerateKeyRequest(name))
         key = self.unwrap(created.wrapped, name)
@@ -79,19 +79,19 @@ class Hsm:
 
     def wrap(self, key: "HsmKeyHandle", member: ModuleId) -> bytes:
         """Wrap a key for the device of a domain member; raises NotExportable if the member has no device."""
-        return self.retry(
-            lambda: self.call_once(device.WrapKeyResponse, device.WrapKeyRequest(key.ensure_open(), member))
+        return self.run_with_reconnect(
+            lambda: self.call_without_retry(device.WrapKeyResponse, device.WrapKeyRequest(key.ensure_open(), member))
         ).wrapped
 
     def send_domain_token(self, token: bytes, promises: tuple[bytes, ...]) -> None:
         """Send the installed domain token to the device service; raises a Refusal if the service rejects it."""
-        self.call(device.SuccessResponse, device.PresentDomainTokenRequest(token, promises))
+        self.call(device.SuccessResponse, device.SetDomainTokenRequest(token, promises))
 
     def call(self, kind: type[A], request: device.Request) -> A:
         """Send an idempotent request, retry it once after a disconnect, and return the response of type ``kind``."""
-        return self.retry(lambda: self.call_once(kind, request))
+        return self.run_with_reconnect(lambda: self.call_without_retry(kind, request))
 
-    def retry(self, work: Callable[[], T]) -> T:
+    def run_with_reconnect(self, work: Callable[[], T]) -> T:
         """Call ``work``, and retry once if the connection ends: the device service may have restarted."""
         try:
             return work()
@@ -101,7 +101,7 @@ class Hsm:
             except PeerUnavailable as error:
                 raise DeviceUnavailable(str(error)) from None
 
-    def call_once(self, kind: type[A], request: device.Request) -> A:
+    def call_without_retry(self, kind: type[A], request: device.Request) -> A:
         """Send a request and return the response of type ``kind``; raises PeerUnavailable if the connection ends."""
         response = self._service.call(request)
         if isinstance(response, device.ErrorResponse):
@@ -126,9 +126,11 @@ class HsmKeyHandle:
 
     def compute_hmac(self, message: bytes) -> bytes:
         """Return the HMAC-SHA-512 of the message; raises DeviceUnavailable."""
-        return self._device.retry(
+        return self._device.run_with_reconnect(
             lambda: (
-                self._device.call_once(device.MacResponse, device.ComputeMacRequest(self.ensure_open(), message)).code
+                self._device.call_without_retry(
+                    device.MacResponse, device.ComputeMacRequest(self.ensure_open(), message)
+                ).code
             )
         )
 
@@ -138,7 +140,7 @@ class HsmKeyHandle:
         Raises PeerUnavailable if the connection ends.
         """
         if self.open_handle is None or self.open_handle[0] != self._device.disconnect_count:
-            number = self._device.call_once(device.KeyHandleResponse, self._open_request).key
+            number = self._device.call_without_retry(device.KeyHandleResponse, self._open_request).key
             self.open_handle = self._device.disconnect_count, number
         return self.open_handle[1]
 
@@ -147,4 +149,4 @@ class HsmKeyHandle:
         opened, self.open_handle = self.open_handle, None
         if opened is not None and opened[0] == self._device.disconnect_count:
             with suppress(DeviceUnavailable):  # a lost connection closes every key anyway
-                self._device.call(device.SuccessResponse, device.CloseKeyRequest(opened[1]))
+                self._device.call(device.SuccessResponse, device.ReleaseKeyHandleRequest(opened[1]))

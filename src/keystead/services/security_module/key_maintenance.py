@@ -11,9 +11,9 @@ this module can recognize, such as one from before a deletion was cancelled (L3)
 from collections.abc import Iterable
 from typing import Final
 
-from keystead.core.key_stores.store import get_bound_key_state
+from keystead.core.key_stores.store import get_state_of_backed_kms_key
 from keystead.core.keys import scheduled_deletion
-from keystead.core.keys.receipt import RECEIPT_REQUEST_NAMESPACE, build_receipt_body, sign_receipt_body
+from keystead.core.keys.receipt import RECEIPT_REQUEST_NAMESPACE, build_unsigned_shredding_receipt, sign_receipt_body
 from keystead.core.keys.record import KeyRecord, KeyTransaction, apply_key_change
 from keystead.core.keys.versions import rotate_due_key as next_version
 from keystead.core.protocols import key_store_requests
@@ -25,7 +25,7 @@ from keystead.primitives.digest import sha256
 from keystead.primitives.openssh import verify_sshsig
 from keystead.services.security_module.module import SecurityModule
 
-_EMPTY_EXPIRY_STATEMENT: Final = b""
+_KEY_NOT_DUE_RESPONSE: Final = b""
 
 
 def find_pending_replication(module: SecurityModule, heads: tuple[bytes, ...]) -> tuple[bool, ...]:
@@ -46,7 +46,7 @@ def prepare_replication_step(
     """
     key = module.vault.open_record(request.record)
     module.executor.require_newest_key_record(key.metadata, now)
-    change = replication.build_change_after_acknowledgement(module.vault, key, now)
+    change = replication.finish_step_waiting_for_replicas(module.vault, key, now)
     if change is None:
         change = replication.stop_awaiting_primary(module.vault, key, module.replication_messages.is_region_untrusted)
         if change is not None:
@@ -108,29 +108,27 @@ def sign_shredding_receipt(module: SecurityModule, request: messages.SignReceipt
     """
     current, identity = module.membership.installed_domain, module.identity
     # Control messages are not authenticated, so this stops anyone who can merely connect from getting receipts.
-    operator = current.state.require_approver_or_submitter(OperatorId(request.operator), "the caller")
-    verify_sshsig(operator.public, RECEIPT_REQUEST_NAMESPACE, sha256(request.head), request.signature)
+    operator = current.state.require_permission_for_domain_changes(OperatorId(request.operator), "the caller")
+    verify_sshsig(operator.public_key, RECEIPT_REQUEST_NAMESPACE, sha256(request.head), request.signature)
     # A receipt must not claim destruction while another module still holds a root secret that decrypts an old copy of
     # this module's file.
     module.require_old_root_secrets_erased()
     key = module.vault.open_record(KeyRecord(request.head, request.tokens, {}))
     # The record must be the newest one: a deleted replica key may have been created again since.
     module.executor.require_newest_key_record(key.metadata, module.clock.now())
-    body = build_receipt_body(key, current.state, current.hash)
+    body = build_unsigned_shredding_receipt(key, current.state, current.hash)
     return messages.ShreddingReceiptResponse(body, sign_receipt_body(body, identity.id, identity.signing).signature)
 
 
-def report_key_store_key_states(
-    module: SecurityModule, keys: Iterable[tuple[key_store_requests.KeyBinding, bytes]], now: int
+def report_key_states_to_key_store(
+    module: SecurityModule, keys: Iterable[tuple[key_store_requests.BackingKeyMapping, bytes]], now: int
 ) -> bytes:
     """Return a signed message that reports the status of these keys to the key store service.
 
     A key is omitted if its metadata record does not decrypt or belongs to another key.
     """
     fates = [(binding, _get_key_status(module, binding, head)) for binding, head in keys]
-    statuses = tuple(
-        [key_store_requests.BindingStatus(binding, found) for binding, found in fates if found is not None]
-    )
+    statuses = tuple([key_store_requests.KmsKeyStatus(binding, found) for binding, found in fates if found is not None])
     identity = module.identity
     return key_store_requests.sign_request(
         key_store_requests.build_reconcile_request(identity.id, now, statuses), identity.signing.sign_ed25519
@@ -138,12 +136,12 @@ def report_key_store_key_states(
 
 
 def _get_key_status(
-    module: SecurityModule, binding: key_store_requests.KeyBinding, sealed: bytes
+    module: SecurityModule, binding: key_store_requests.BackingKeyMapping, sealed: bytes
 ) -> key_store_requests.BoundKeyState | None:
     if not sealed:
         return "missing"
     try:
-        return get_bound_key_state(binding, module.vault.open_record(KeyRecord(sealed, {}, {})).metadata)
+        return get_state_of_backed_kms_key(binding, module.vault.open_record(KeyRecord(sealed, {}, {})).metadata)
     except RecordError:
         return None
 
@@ -172,7 +170,7 @@ def _rotate_if_due(module: SecurityModule, head: bytes, now: int) -> KeyTransact
     return change
 
 
-def attest_deletion_or_expiry_due(module: SecurityModule, head: bytes, now: int) -> bytes:
+def attest_that_key_may_be_destroyed(module: SecurityModule, head: bytes, now: int) -> bytes:
     """Return a signed statement that the key is due for deletion or shredding, or that its material has expired.
 
     The result is empty if nothing is due, or if the record does not decrypt or is outdated.
@@ -181,10 +179,10 @@ def attest_deletion_or_expiry_due(module: SecurityModule, head: bytes, now: int)
     domain = module.membership.installed_domain.state.domain
     try:
         key = module.vault.open_record(KeyRecord(head, {}, {}))
-        statement = scheduled_deletion.sign_expiry_confirmation(domain, key, now, identity.id, identity.signing)
+        statement = scheduled_deletion.confirm_deletion_is_due(domain, key, now, identity.id, identity.signing)
         module.executor.require_newest_key_record(key.metadata, now)
     except (EndNotDue, RecordError):
-        return _EMPTY_EXPIRY_STATEMENT
+        return _KEY_NOT_DUE_RESPONSE
     return statement
 
 
@@ -198,7 +196,7 @@ def apply_scheduled_deletion(module: SecurityModule, request: messages.EndDue, n
     key = module.vault.open_record(KeyRecord(request.head, {}, request.attachments))
     state = module.membership.installed_domain.state
     # A second member must agree, so that one module with a wrong clock cannot destroy a key early (L21).
-    due_date = scheduled_deletion.verify_expiry_confirmation(state, key, request.statement, module.identity.id, now)
+    due_date = scheduled_deletion.verify_deletion_is_due(state, key, request.statement, module.identity.id, now)
     module.executor.require_newest_key_record(key.metadata, now)
     change = scheduled_deletion.build_deletion_or_expiry_change(module.vault, key, due_date, now)
     event = "material removed" if change.keys[0].removed else "key ended"

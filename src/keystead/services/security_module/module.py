@@ -13,38 +13,38 @@ from keystead.core.operations.key_store_port import UnconfiguredKeyStoreClient
 from keystead.core.operations.recipients import RecipientVerifier, UnconfiguredAttestationVerifier
 from keystead.core.ports import AppendOnlyLog, Buffer, Clock, Randomness
 from keystead.core.protocols import event_counts
-from keystead.core.protocols.event_counts import COUNT_AUTHORIZATION_CODEC, CountQuery, EventCountAuthorization
+from keystead.core.protocols.event_counts import AUTHORIZED_QUERY_CODEC, AuthorizedCountQuery, CountQuery
 from keystead.core.protocols.event_lookup import (
     HAS_ERROR_ATTRIBUTE,
     LOOKUP_AUTHORIZATION_CODEC,
-    EventLookupAuthorization,
+    AuthorizedLookupQuery,
     EventPageRequest,
 )
 from keystead.core.protocols.module_session.connection import ModuleSideConnection
 from keystead.core.protocols.module_session.messages import NONCE_BYTES, Greeting
 from keystead.core.protocols.module_session.rewrapping import (
     DomainKeyUsage,
-    decode_usage_request,
-    encode_usage_response,
+    encode_domain_key_usage_response,
+    validate_domain_key_usage_request,
 )
 from keystead.errors import DeviceUnavailable, NotAMember, NotWrittenDown, Refusal
 from keystead.identifiers import DomainId, OperatorId
 from keystead.primitives.openssh import OperatorPublicKey
 from keystead.services.security_module.device import HsmKeyHandle
 from keystead.services.security_module.event_log import EventLog
-from keystead.services.security_module.key_stores import SignedKeyStoreRequests
+from keystead.services.security_module.key_stores import SigningKeyStoreClient
 from keystead.services.security_module.membership.domain_keys import DomainKeys
 from keystead.services.security_module.membership.membership import Membership
 from keystead.services.security_module.membership.tokens import InstalledDomain, wipe_all
 from keystead.services.security_module.replication import (
-    EmptyPartnerDomainSource,
     ModuleReplicationMessenger,
-    PartnerDomainSource,
+    NoTrustedRegions,
+    TrustedRegionSource,
 )
 from keystead.services.security_module.requests.frame import RequestExecutor
 from keystead.services.security_module.requests.rewrapping import RecordRewrapper
 from keystead.services.security_module.requests.sessions import SessionManager
-from keystead.services.security_module.requests.stages import ExternalPartyInterfaces
+from keystead.services.security_module.requests.stages import ClientsOfOtherServices
 from keystead.services.security_module.state.store import ModuleIdentity, StateStore
 from keystead.services.security_module.vault.hsm_keys import HsmKeys
 from keystead.services.security_module.vault.rsa_keys import RsaKeyPool
@@ -58,7 +58,7 @@ class TrustAnchors(msgspec.Struct, frozen=True, kw_only=True):
     """Verifies the attestation documents of recipients."""
     key_stores: tuple[OperatorPublicKey, ...] = ()
     """Public keys of key store services."""
-    partners: PartnerDomainSource = EmptyPartnerDomainSource()
+    partners: TrustedRegionSource = NoTrustedRegions()
     """Domains of other regions."""
 
 
@@ -94,14 +94,14 @@ class SecurityModule:
         self.randomness = randomness = host.randomness
         self.event_log = event_log
         self.halt = host.halt
-        self.incarnation = randomness.token(NONCE_BYTES)
+        self.incarnation = randomness.generate_bytes(NONCE_BYTES)
         self.domain_keys = DomainKeys(randomness)
         self.hsm_keys = HsmKeys(self.domain_keys, self.identity.device, self.identity.id)
         self.vault = DomainVault(self.domain_keys, randomness, rsa_keys or RsaKeyPool(), self.hsm_keys)
         self.sessions = SessionManager(self.domain_keys, randomness)
         services = trust_anchors.key_stores
         key_stores = (
-            SignedKeyStoreRequests(self.identity.id, self.identity.signing, services)
+            SigningKeyStoreClient(self.identity.id, self.identity.signing, services)
             if services
             else UnconfiguredKeyStoreClient()
         )
@@ -113,7 +113,7 @@ class SecurityModule:
             self.vault,
             self.sessions,
             event_log,
-            ExternalPartyInterfaces(
+            ClientsOfOtherServices(
                 trust_anchors.attestation, key_stores, self.replication_messages, self._sign_event_query_authorization
             ),
             trail.record,
@@ -149,11 +149,13 @@ class SecurityModule:
     def _sign_event_query_authorization(self, wanted: EventPageRequest | CountQuery, expires: int) -> bytes:
         module, sign = self.identity.id, self.identity.signing.sign_ed25519
         if isinstance(wanted, CountQuery):
-            self.vault.permitted_level.require(event_counts.MIN_FORMAT_LEVEL)
-            return COUNT_AUTHORIZATION_CODEC.encode(EventCountAuthorization(module, expires, wanted), sign)
+            self.vault.permitted_level.require_at_least(event_counts.MIN_FORMAT_LEVEL_FOR_COUNTING)
+            return AUTHORIZED_QUERY_CODEC.encode(AuthorizedCountQuery(module, expires, wanted), sign)
         is_by_error = wanted.query.attribute == HAS_ERROR_ATTRIBUTE
-        self.vault.permitted_level.require(event_counts.MIN_FORMAT_LEVEL if is_by_error else accounts.MIN_FORMAT_LEVEL)
-        return LOOKUP_AUTHORIZATION_CODEC.encode(EventLookupAuthorization(module, expires, wanted), sign)
+        self.vault.permitted_level.require_at_least(
+            event_counts.MIN_FORMAT_LEVEL_FOR_COUNTING if is_by_error else accounts.MIN_FORMAT_LEVEL
+        )
+        return LOOKUP_AUTHORIZATION_CODEC.encode(AuthorizedLookupQuery(module, expires, wanted), sign)
 
     def report_device_failure(self, reason: str) -> None:
         """Take the module out of service until its HSM responds again.
@@ -213,20 +215,20 @@ class SecurityModule:
         return Greeting(
             module=self.identity.id,
             incarnation=self.incarnation,
-            connection_nonce=self.randomness.token(NONCE_BYTES),
+            connection_nonce=self.randomness.generate_bytes(NONCE_BYTES),
             domain=None if current is None else current.state.domain_id,
             version=0 if current is None else current.state.version,
             token_hash=None if current is None else current.hash,
-            promised=self.membership.promised_token_hash,
+            promised=self.membership.pending_domain_token_hash,
         )
 
     def report_domain_key_usage(self, content: Buffer) -> bytearray:
         """Return how often each domain key was used, as an encoded response; raises FormatError."""
-        decode_usage_request(content)
+        validate_domain_key_usage_request(content)
         operations, refusals = self.domain_keys.operation_counts, self.domain_keys.refusal_counts
         domain_keys = sorted(operations.keys() | refusals.keys())
         return bytearray(
-            encode_usage_response(
+            encode_domain_key_usage_response(
                 tuple(
                     [
                         DomainKeyUsage(domain_key, operations[domain_key], refusals.get(domain_key, 0))
@@ -246,10 +248,10 @@ class SecurityModule:
         )
         self.vault.clear_caches()
         self.hsm_keys.set_members([member.id for member in state.members if member.hsm_rsa_modulus])
-        self.sessions.use_domain(state)
-        self.executor.use_domain(state)
-        self.replication_messages.use_domain(state)
-        self.operators = {operator.id: operator.public.ed25519 for operator in state.operators}
+        self.sessions.set_domain_state(state)
+        self.executor.set_domain_state(state)
+        self.replication_messages.set_domain_state(state)
+        self.operators = {operator.id: operator.public_key.ed25519 for operator in state.operators}
         self.serve_operators = frozenset(
             (*state.get_operators_with(Permission.SERVE), *state.get_operators_with(Permission.KMIP))
         )

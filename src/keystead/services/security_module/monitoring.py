@@ -22,14 +22,14 @@ def build_report(module: SecurityModule) -> MonitoringReport:
 def _collect_samples(module: SecurityModule) -> Iterator[Sample]:
     executor = module.executor
     for operation, count in executor.operation_counts.items():
-        yield metrics.MODULE_REQUESTS.sample(count, operation)
+        yield metrics.MODULE_REQUESTS_METRIC.sample(count, operation)
     for kind, count in executor.refusal_counts.items():
         yield metrics.MODULE_REJECTED_REQUESTS_METRIC.sample(count, kind)
-    for cache, size in executor.cached_bytes.items():
-        yield metrics.MODULE_CACHE_METRIC.sample(size, cache)
-    yield metrics.SECRET_MEMORY_METRIC.sample(get_arena().mapped_bytes)
+    for cache, size in executor.cache_sizes_in_bytes.items():
+        yield metrics.MODULE_CACHE_BYTES_METRIC.sample(size, cache)
+    yield metrics.PROTECTED_MEMORY_BYTES_METRIC.sample(get_arena().mapped_bytes)
     usage = module.trail.get_disk_usage()
-    yield metrics.AUDIT_TRAIL_BYTES.sample(usage.size)
-    yield metrics.AUDIT_TRAIL_FREE_BYTES.sample(usage.free)
+    yield metrics.AUDIT_TRAIL_BYTES_METRIC.sample(usage.size)
+    yield metrics.AUDIT_DISK_FREE_BYTES_METRIC.sample(usage.free)
     if module.trail_signed_at_ms:
-        yield metrics.AUDIT_TRAIL_SIGNATURE_TIME.sample(module.trail_signed_at_ms / 1000)
+        yield metrics.LAST_AUDIT_SIGNATURE_TIME_METRIC.sample(module.trail_signed_at_ms / 1000)

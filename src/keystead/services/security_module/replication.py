@@ -28,24 +28,24 @@ from keystead.services.security_module.state.store import ModuleIdentity
 from keystead.services.security_module.vault.vault import DomainVault
 
 
-class PartnerDomainSource(Protocol):
+class TrustedRegionSource(Protocol):
     """The domains of other regions that the module's configuration lists as trusted."""
 
     def get_domain_state(self, region: Region) -> DomainState | None:
         """Return the newest known state of the trusted domain in ``region``; None if there is none."""
 
-    def is_region_untrusted(self, region: Region) -> bool:
+    def is_known_to_exclude(self, region: Region) -> bool:
         """Whether the configuration is loaded and lists no trusted domain for the region."""
 
 
-class EmptyPartnerDomainSource:
+class NoTrustedRegions:
     """The ``TrustedRegions`` of a module that has no other regions."""
 
     def get_domain_state(self, region: Region) -> DomainState | None:  # noqa: ARG002, required by the protocol
         """Return None, because no partner domains are configured."""
         return None
 
-    def is_region_untrusted(self, region: Region) -> bool:  # noqa: ARG002, required by the protocol
+    def is_known_to_exclude(self, region: Region) -> bool:  # noqa: ARG002, required by the protocol
         """Return False: without a loaded configuration, no region is known to be untrusted."""
         return False
 
@@ -54,7 +54,7 @@ class ModuleReplicationMessenger:
     """Implements ``ReplicationMessenger`` for operations. Owned by the event loop."""
 
     def __init__(
-        self, identity: Callable[[], ModuleIdentity], vault: DomainVault, partners: PartnerDomainSource
+        self, identity: Callable[[], ModuleIdentity], vault: DomainVault, partners: TrustedRegionSource
     ) -> None:
         """Sign with this identity, and exchange messages with these partners."""
         self._identity = identity
@@ -62,7 +62,7 @@ class ModuleReplicationMessenger:
         self._partners = partners
         self._domain: DomainState | None = None
 
-    def use_domain(self, domain: DomainState) -> None:
+    def set_domain_state(self, domain: DomainState) -> None:
         """Set the current domain state, which identifies the sender of this module's replication messages."""
         self._domain = domain
 
@@ -72,7 +72,7 @@ class ModuleReplicationMessenger:
 
     def is_region_untrusted(self, region: Region) -> bool:
         """Whether the configuration lists no trusted domain for the region."""
-        return self._partners.is_region_untrusted(region)
+        return self._partners.is_known_to_exclude(region)
 
     def write_message(self, key: VerifiedKeyRecord, to: Region, about: AuthorizedRequest | None = None) -> bytes:
         """Return a signed message with the key's shared state for another region.
@@ -101,7 +101,7 @@ class ModuleReplicationMessenger:
             signers=metadata.signers,
         )
         if about is not None and about.makes_replica:
-            self._require_same_placement_attributes(partner, to)
+            self._require_region_meets_our_requirements(partner, to)
         with ExitStack() as cleanup:
             numbers = (
                 [version.number for version in metadata.all_versions]
@@ -157,7 +157,7 @@ class ModuleReplicationMessenger:
             raise NotPinned(f"the security module's configuration does not list a trusted domain for region {region}")
         return partner
 
-    def _require_same_placement_attributes(self, partner: DomainState, region: Region) -> None:
+    def _require_region_meets_our_requirements(self, partner: DomainState, region: Region) -> None:
         """Reject a new replica if its region does not require all the module attributes that this domain requires.
 
         Attributes are labels such as a module's location. Without this check, a caller could use replication to move a

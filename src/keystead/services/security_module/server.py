@@ -7,8 +7,8 @@ dispatches. A rejected frame or a malformed message closes the connection. A rej
 from keystead.core.ports import Buffer, Channel, ChannelHandler
 from keystead.core.protocols.module_session import messages
 from keystead.core.protocols.module_session.connection import ModuleSideConnection
-from keystead.core.protocols.module_session.messages import FRAME_MESSAGE_TYPE, UNSOLICITED_CALL_NUMBER, Call
-from keystead.core.protocols.module_session.rewrapping import REWRAP_FRAME_TYPE, USAGE_FRAME_TYPE
+from keystead.core.protocols.module_session.messages import FRAME_MESSAGE_TYPE, UNSOLICITED_CALL_NUMBER, NumberedRequest
+from keystead.core.protocols.module_session.rewrapping import DOMAIN_KEY_USAGE_FRAME_TYPE, REWRAP_FRAME_TYPE
 from keystead.core.protocols.module_session.work import KMS_REQUEST_FRAME_TYPE, get_content_kind
 from keystead.errors import DeviceUnavailable, FormatError, MayNotRewrap, NotPermitted, Refusal
 from keystead.identifiers import OperatorId
@@ -52,7 +52,7 @@ class ModuleHandler(ChannelHandler):
             self._module.halt()
         finally:
             # No customer's key outlives the message, which limits what a later memory dump can reveal.
-            self._module.vault.discard_prepared_keys()
+            self._module.vault.discard_cached_plaintext_keys()
 
     def on_channel_close(self) -> None:
         """Drop the connection's keys."""
@@ -84,13 +84,13 @@ class ModuleHandler(ChannelHandler):
                 raise NotPermitted("the sender lacks the 'serve' permission, which is required to submit KMS requests")
             _, client_level = module.client_levels[self._connection]
             return module.executor.execute_frame(content, operator, client_level, now)
-        if kind not in {REWRAP_FRAME_TYPE, USAGE_FRAME_TYPE}:
+        if kind not in {REWRAP_FRAME_TYPE, DOMAIN_KEY_USAGE_FRAME_TYPE}:
             raise FormatError("the frame contains an unknown kind of content")
         # Stops a front end (T3) from rewrapping an old record, which would let a shredded key survive a rotation (L8).
         if operator not in module.carry_operators:
             raise MayNotRewrap("the sender is not allowed to rewrap key records (permission 'carry')")
         return (
-            module.rewrapping.rewrap_frame(content, module.executor.request_count)
+            module.rewrapping.rewrap_records(content, module.executor.request_count)
             if kind == REWRAP_FRAME_TYPE
             else module.report_domain_key_usage(content)
         )
@@ -100,7 +100,7 @@ class ModuleHandler(ChannelHandler):
         if isinstance(refusal, DeviceUnavailable):
             self._module.report_device_failure(str(refusal))
 
-    def _handle_control_message(self, call: Call) -> bytes:
+    def _handle_control_message(self, call: NumberedRequest) -> bytes:
         try:
             response = control.handle_message(self._module, self._connection, call.request, self._module.clock.now())
         except Refusal as refusal:

@@ -9,11 +9,11 @@ from collections.abc import Awaitable, Callable, Iterable
 from typing import Final, TypeAlias
 
 from keystead.core.objects.amendments import (
-    METADATA_UPDATES_FORMAT_LEVEL,
+    MIN_FORMAT_LEVEL_FOR_METADATA_UPDATES,
     ObjectMetadataUpdate,
-    build_metadata_update_marker_path,
-    build_metadata_update_path,
-    build_metadata_update_path_prefix,
+    build_path_for_metadata_update,
+    build_path_of_updated_bucket_marker,
+    build_prefix_for_metadata_updates,
     decode_metadata_update,
     encode_metadata_update,
 )
@@ -26,10 +26,10 @@ from keystead.services.storage.ttl_cache import CACHE_TTL_SECONDS, TtlCache
 
 FormatLevelReader: TypeAlias = Callable[[], Awaitable[int]]
 """Returns the installation's current format level."""
-_MAX_WRITE_ATTEMPTS: Final = 3
-_BUCKET_MARKER_PENDING_CONTENT: Final = b"soon"
+_MAX_ATTEMPTS_TO_WRITE_METADATA: Final = 3
+_BUCKET_MARKER_VALUE_WHILE_PROPAGATING: Final = b"soon"
 """Content of the marker object that says a bucket has amendments, while a service may have cached its absence."""
-_BUCKET_MARKER_ACTIVE_CONTENT: Final = b"now"
+_BUCKET_MARKER_VALUE_WHEN_ACTIVE: Final = b"now"
 """Content of that marker object once every storage service looks for amendments in the bucket."""
 
 
@@ -58,7 +58,7 @@ class MetadataUpdateStore:
 
         Older Keystead versions ignore such records, so they are enabled only after the upgrade is finished.
         """
-        self._is_enabled = self._is_enabled or await self._read_format_level() >= METADATA_UPDATES_FORMAT_LEVEL
+        self._is_enabled = self._is_enabled or await self._read_format_level() >= MIN_FORMAT_LEVEL_FOR_METADATA_UPDATES
         return self._is_enabled
 
     async def read(self, name: ObjectName, envelope: str) -> tuple[ObjectMetadataUpdate | None, str]:
@@ -67,9 +67,9 @@ class MetadataUpdateStore:
         ``envelope`` is the object's encryption header. The header is unique to each upload, so it tells apart objects
         that had the same name. Raises DamagedAmendment if the record is corrupt.
         """
-        if not await self.may_exist_for_bucket(name.bucket):
+        if not await self.bucket_may_have_updates(name.bucket):
             return None, ""
-        content, etag = await self._store.get(build_metadata_update_path(name, envelope))
+        content, etag = await self._store.get(build_path_for_metadata_update(name, envelope))
         if not content and not etag:
             return None, ""
         try:
@@ -80,16 +80,16 @@ class MetadataUpdateStore:
             raise DamagedAmendment from None
         return amendment, etag
 
-    async def may_exist_for_bucket(self, bucket: str, /) -> bool:
+    async def bucket_may_have_updates(self, bucket: str, /) -> bool:
         """Whether any object in the bucket may have had its metadata updated after its upload.
 
         This becomes true shortly before the first such update is written.
         """
         # Also look for the amendments themselves. If only the bucket's marker object were checked and it got lost, all
         # objects would fall back to their original keys and tags.
-        return bool(await self._cache.read(build_metadata_update_marker_path(bucket))) or await self._cache.has_objects(
-            build_metadata_update_path_prefix(ObjectName(bucket, ""))
-        )
+        return bool(
+            await self._cache.read(build_path_of_updated_bucket_marker(bucket))
+        ) or await self._cache.prefix_has_objects(build_prefix_for_metadata_updates(ObjectName(bucket, "")))
 
     async def enable_for_bucket(self, bucket: str) -> None:
         """Make every storage service check for metadata update records in a bucket, before the first is written.
@@ -97,13 +97,13 @@ class MetadataUpdateStore:
         Services skip that check in buckets without such records, because it costs one more object store request per
         client request.
         """
-        marker = build_metadata_update_marker_path(bucket)
+        marker = build_path_of_updated_bucket_marker(bucket)
         content, _ = await self._store.get(marker)
-        if content == _BUCKET_MARKER_ACTIVE_CONTENT:
+        if content == _BUCKET_MARKER_VALUE_WHEN_ACTIVE:
             return
-        await self._store.put(marker, _BUCKET_MARKER_PENDING_CONTENT)
+        await self._store.put(marker, _BUCKET_MARKER_VALUE_WHILE_PROPAGATING)
         await asyncio.sleep(2 * CACHE_TTL_SECONDS)  # twice, because the clocks of hosts can run at different rates
-        await self._store.put(marker, _BUCKET_MARKER_ACTIVE_CONTENT)
+        await self._store.put(marker, _BUCKET_MARKER_VALUE_WHEN_ACTIVE)
         self._cache.invalidate(marker)
 
     async def write(self, name: ObjectName, envelope: str, amendment: ObjectMetadataUpdate, expected_etag: str) -> bool:
@@ -112,8 +112,8 @@ class MetadataUpdateStore:
         An empty ``expected_etag`` means that the object must not have such a record yet.
         """
         condition = {"if-match": expected_etag} if expected_etag else {"if-none-match": "*"}
-        path, content = build_metadata_update_path(name, envelope), encode_metadata_update(amendment)
-        for _ in range(_MAX_WRITE_ATTEMPTS - 1):
+        path, content = build_path_for_metadata_update(name, envelope), encode_metadata_update(amendment)
+        for _ in range(_MAX_ATTEMPTS_TO_WRITE_METADATA - 1):
             try:
                 return await self._store.put(path, content, condition)
             except ServiceError as error:
@@ -126,15 +126,15 @@ class MetadataUpdateStore:
                 return current == content
         return await self._store.put(path, content, condition)
 
-    async def list_paths(self, name: ObjectName) -> tuple[str, ...]:
+    async def list_paths_of_updates(self, name: ObjectName) -> tuple[str, ...]:
         """Return the paths of the records that hold later changes to objects' metadata.
 
         If ``name`` has an object key, only the records for that key are listed. Otherwise all records for the bucket
         are.
         """
-        if not await self.may_exist_for_bucket(name.bucket):
+        if not await self.bucket_may_have_updates(name.bucket):
             return ()
-        prefix = quote_name(build_metadata_update_path_prefix(name).partition("/")[2])
+        prefix = quote_name(build_prefix_for_metadata_updates(name).partition("/")[2])
         return tuple(
             [
                 f"{SYSTEM_BUCKET}/{entry.text}"

@@ -23,7 +23,7 @@ from keystead.services.storage.amendments import FormatLevelReader, MetadataUpda
 from keystead.services.storage.bodies import RequestBody
 from keystead.services.storage.bucket_records import BucketRecordStore
 from keystead.services.storage.buckets import BucketHandler
-from keystead.services.storage.changes import MetadataUpdateHandler
+from keystead.services.storage.changes import ObjectMetadataHandler
 from keystead.services.storage.copies import CopyHandler
 from keystead.services.storage.data_key_provider import (
     AuthenticationService,
@@ -41,10 +41,10 @@ from keystead.services.storage.part_records import gather_in_batches
 from keystead.services.storage.responses import (
     build_error_response,
     build_xml_response,
+    convert_etags_for_object_store,
     to_client_error,
-    to_store_etags,
 )
-from keystead.services.storage.stored_objects import ClientObjectReader
+from keystead.services.storage.stored_objects import RequestAwareObjectReader
 from keystead.services.storage.transfers import TransferLimiter
 from keystead.services.storage.ttl_cache import TtlCache
 from keystead.services.storage.uploads import MultipartUploadHandler
@@ -79,8 +79,8 @@ class StorageApplication:
         cache = TtlCache(store, clock)
         records, amendments = BucketRecordStore(store, cache), MetadataUpdateStore(store, cache, level)
         key_provider = DataKeyProvider(authorization, keys, records)
-        reader = ClientObjectReader(store, key_provider, amendments, randomness)
-        changes = MetadataUpdateHandler(store, key_provider, reader, amendments, clock)
+        reader = RequestAwareObjectReader(store, key_provider, amendments, randomness)
+        changes = ObjectMetadataHandler(store, key_provider, reader, amendments, clock)
         transfers = TransferLimiter(clock)
         components = (store, key_provider, reader, changes, amendments, transfers, randomness)
         objects, copies, locks = ObjectHandler(*components), CopyHandler(*components), ObjectLockHandler(*components)
@@ -190,7 +190,7 @@ class StorageApplication:
             source=http.remote or "",
             secure=secure,
         )
-        translated_headers = {name: to_store_etags(name, value) for name, value in headers.items()}
+        translated_headers = {name: convert_etags_for_object_store(name, value) for name, value in headers.items()}
         return ReceivedRequest(parse_s3_request(http.method, path, query, translated_headers, self._domain), signed)
 
     async def _delete_objects(self, received: ReceivedRequest, http: BaseRequest) -> Response:

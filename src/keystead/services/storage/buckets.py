@@ -8,7 +8,7 @@ from typing import Final
 from aiohttp import ClientResponse
 from aiohttp.web import BaseRequest, Response
 
-from keystead.core.objects.amendments import build_metadata_update_marker_path
+from keystead.core.objects.amendments import build_path_of_updated_bucket_marker
 from keystead.core.objects.bucket_creation import (
     S3_GLOBAL_ENDPOINT_REGION,
     CreateBucketConfiguration,
@@ -20,7 +20,11 @@ from keystead.core.objects.data_keys import render_tagging_document
 from keystead.core.objects.descriptions import parse_bucket_tags
 from keystead.core.objects.documents import XmlContent, encode_document, get_local_name, parse_document
 from keystead.core.objects.headers import BYPASS_GOVERNANCE_HEADER
-from keystead.core.objects.lifecycle import check_lifecycle_rules, to_client_rules, to_store_rules
+from keystead.core.objects.lifecycle import (
+    check_lifecycle_rules,
+    translate_rules_for_client,
+    translate_rules_for_object_store,
+)
 from keystead.core.objects.lock_validation import check_lock_configuration, check_versioning_configuration
 from keystead.core.objects.requests import SYSTEM_BUCKET
 from keystead.errors import ServiceError
@@ -41,10 +45,13 @@ from keystead.services.storage.object_store import (
 )
 from keystead.services.storage.objects import select_headers
 from keystead.services.storage.responses import XML_CONTENT_TYPE, build_xml_response, extract_object_headers
-from keystead.services.storage.store_products import StoreProduct
+from keystead.services.storage.store_products import ObjectStoreSoftware
 from keystead.services.storage.stored_listings import list_pages
 from keystead.services.storage.stored_objects import Replaced, build_object_path, retry_on_conflict
-from keystead.services.storage.suspended_expiration import check_new_lifecycle_rules, check_versioning_suspension
+from keystead.services.storage.suspended_expiration import (
+    check_rules_against_versioning_state,
+    check_versioning_suspension,
+)
 from keystead.services.storage.upload_records import delete_upload_records, list_upload_digests
 
 _MAX_CONFIGURATION_BYTES: Final = 1024 * 1024
@@ -108,7 +115,7 @@ class BucketHandler:
                 bucket, select_headers(received.parsed.headers, (_OBJECT_LOCK_HEADER,))
             )
         except ServiceError as error:
-            if error.code != _UNAVAILABLE_CODE and (decision.record or await self._is_missing(bucket)):
+            if error.code != _UNAVAILABLE_CODE and (decision.record or await self._is_bucket_missing(bucket)):
                 await self._release_name(decision.account, bucket)
             raise
         if is_new or decision.record:
@@ -136,7 +143,7 @@ class BucketHandler:
         if not await self._records.add(bucket, record):
             raise ServiceError("OperationAborted", "Another request is creating this bucket. Try again.")
 
-    async def _is_missing(self, bucket: str) -> bool:
+    async def _is_bucket_missing(self, bucket: str) -> bool:
         response, _ = await self._store.read("HEAD", bucket)
         return response.status == HTTPStatus.NOT_FOUND
 
@@ -155,7 +162,7 @@ class BucketHandler:
         decision = (await self._key_provider.authorize_request(received)).request
         if await self._has_versions(bucket):
             raise ServiceError("BucketNotEmpty", "The bucket you tried to delete is not empty")
-        amendment_paths = await self._amendments.list_paths(received.parsed.target)
+        amendment_paths = await self._amendments.list_paths_of_updates(received.parsed.target)
         uploads: set[str] = set()
         with suppress(ServiceError):  # if this fails, the daily cleanup finds the uploads' records
             uploads = await list_upload_digests(self._store, bucket)
@@ -163,9 +170,9 @@ class BucketHandler:
         if response.status != HTTPStatus.NOT_FOUND:  # the first attempt may have ended halfway
             require_success(response, content)
         # Confirm the deletion, so that one wrong response cannot make this delete live objects' current data keys.
-        if not await self._is_missing(bucket):
+        if not await self._is_bucket_missing(bucket):
             raise build_store_unavailable_error()
-        await self._amendments.delete((*amendment_paths, build_metadata_update_marker_path(bucket)))
+        await self._amendments.delete((*amendment_paths, build_path_of_updated_bucket_marker(bucket)))
         for digest in uploads:
             await delete_upload_records(self._store, digest)
         await self._release_name(decision.account, bucket)
@@ -249,9 +256,9 @@ class BucketHandler:
             f"{name}={quote_name(value)}" if value else name for name, value in received.parsed.parameters.items()
         )
         if body and received.parsed.operation.name == _PUT_LIFECYCLE_OPERATION:
-            await check_new_lifecycle_rules(self._store, received.parsed.target.bucket, body)
+            await check_rules_against_versioning_state(self._store, received.parsed.target.bucket, body)
             await put_lifecycle_rules(
-                self._store, self._amendments, received.parsed.target.bucket, to_store_rules(body)
+                self._store, self._amendments, received.parsed.target.bucket, translate_rules_for_object_store(body)
             )
             return Response()
         target = received.parsed.target
@@ -261,26 +268,26 @@ class BucketHandler:
         if is_suspension:
             await check_versioning_suspension(self._store, target.bucket)
         response, content = await self._store.read(http.method, name, query, headers, body)
-        _raise_for_forwarded_error(response, content, is_on_object=bool(target.key))
+        _raise_for_object_store_error(response, content, is_on_object=bool(target.key))
         if is_suspension:
             await wait_after_suspending_versioning(self._store)
         if content and "lifecycle" in received.parsed.parameters:
-            content = to_client_rules(content)
+            content = translate_rules_for_client(content)
         return Response(
             status=_get_success_status(received), body=content or None, headers=extract_object_headers(response)
         )
 
 
-def _check_tag_count(product: StoreProduct, count: int) -> None:
+def _check_tag_count(product: ObjectStoreSoftware, count: int) -> None:
     """Raise ServiceError InvalidTag for tags that the store would reject only after it has created their bucket."""
-    if product is StoreProduct.SEAWEEDFS and count > _MAX_SEAWEEDFS_BUCKET_TAGS:
+    if product is ObjectStoreSoftware.SEAWEEDFS and count > _MAX_SEAWEEDFS_BUCKET_TAGS:
         raise ServiceError(
             "InvalidTag",
             f"The object store (SeaweedFS) allows {_MAX_SEAWEEDFS_BUCKET_TAGS} tags on a bucket, not {count}.",
         )
 
 
-def _raise_for_forwarded_error(response: ClientResponse, content: bytes, *, is_on_object: bool) -> None:
+def _raise_for_object_store_error(response: ClientResponse, content: bytes, *, is_on_object: bool) -> None:
     """Raise ServiceError if a request that was forwarded to the object store failed.
 
     Store-specific codes for a missing retention period or legal hold become NoSuchObjectLockConfiguration.

@@ -28,11 +28,11 @@ from keystead.services.storage.object_store import ObjectStore, require_success
 from keystead.services.storage.orphans import find_orphaned_metadata_updates
 from keystead.services.storage.responses import build_encryption_headers, build_xml_response
 from keystead.services.storage.stored_objects import (
-    ClientObjectReader,
     Replaced,
+    RequestAwareObjectReader,
     StoredObject,
     build_object_path,
-    build_version_query,
+    build_query_string_for_object,
     retry_on_conflict,
 )
 from keystead.services.storage.versions import VERSION_HEADER
@@ -40,14 +40,14 @@ from keystead.services.storage.versions import VERSION_HEADER
 FindObject: TypeAlias = Callable[[], Awaitable[StoredObject]]
 
 
-class MetadataUpdateHandler:
+class ObjectMetadataHandler:
     """Serves RewrapObject and the tagging operations. Owned by one event loop."""
 
     def __init__(
         self,
         store: ObjectStore,
         key_provider: DataKeyProvider,
-        reader: ClientObjectReader,
+        reader: RequestAwareObjectReader,
         amendments: MetadataUpdateStore,
         clock: Clock,
     ) -> None:
@@ -87,7 +87,7 @@ class MetadataUpdateHandler:
         stored_object = await self._reader.find(received.parsed.target, {})
         stored_object.response.close()
         document = data_keys.render_tagging_document(stored_object.state.tags)
-        return build_xml_response(document, _select_version_header(stored_object))
+        return build_xml_response(document, _get_version_id_header(stored_object))
 
     async def put_tagging(self, received: ReceivedRequest, http: BaseRequest) -> Response:
         """Replace the tags of an object."""
@@ -107,7 +107,7 @@ class MetadataUpdateHandler:
         target, headers = received.parsed.target, {}
 
         async def apply_tags(stored_object: StoredObject) -> ObjectMetadataUpdate:
-            headers.update(_select_version_header(stored_object))
+            headers.update(_get_version_id_header(stored_object))
             return replace(stored_object.state, tags=tags)
 
         if await self._amendments.is_enabled():
@@ -123,7 +123,9 @@ class MetadataUpdateHandler:
         data_key_tag = {DATA_KEY_TAG: stored_object.data_key.encode()} if stored_object.state.data_keys else {}
         document = data_keys.render_tagging_document({**tags, **data_key_tag})
         require_success(
-            *await self._store.read("PUT", build_object_path(name), build_version_query(name, "tagging"), {}, document)
+            *await self._store.read(
+                "PUT", build_object_path(name), build_query_string_for_object(name, "tagging"), {}, document
+            )
         )
 
     async def update_metadata(
@@ -172,10 +174,12 @@ class MetadataUpdateHandler:
         scope = ObjectName(name.bucket, name.key)
         with suppress(ServiceError):
             await self._amendments.delete(
-                await find_orphaned_metadata_updates(self._store, scope, await self._amendments.list_paths(scope))
+                await find_orphaned_metadata_updates(
+                    self._store, scope, await self._amendments.list_paths_of_updates(scope)
+                )
             )
 
 
-def _select_version_header(stored_object: StoredObject) -> dict[str, str]:
+def _get_version_id_header(stored_object: StoredObject) -> dict[str, str]:
     version = stored_object.response.headers.get(VERSION_HEADER)
     return {} if version is None else {VERSION_HEADER: version}

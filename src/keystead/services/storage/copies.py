@@ -18,7 +18,7 @@ from keystead.core.objects.descriptions import (
     TAGGING_HEADER,
     format_tagging_header,
     is_persistent_header,
-    list_empty_metadata_headers,
+    list_metadata_names_with_empty_value,
     merge_copied_object_headers,
     parse_object_metadata_headers,
     parse_tagging_header,
@@ -38,8 +38,8 @@ from keystead.services.storage.objects import select_headers
 from keystead.services.storage.responses import (
     build_encryption_headers,
     build_xml_response,
+    convert_etag_for_client,
     extract_object_headers,
-    to_client_etag,
     to_xml_timestamp,
 )
 from keystead.services.storage.stored_objects import Replaced, StoredObject, build_object_path, retry_on_conflict
@@ -93,7 +93,9 @@ class CopyHandler(ObjectHandlerBase):
         latest_source: list[StoredObject] = []
 
         async def find() -> StoredObject:
-            latest_source[:] = [await self._reader.find_source(received, select_headers(parsed.headers, ("if-match",)))]
+            latest_source[:] = [
+                await self._reader.find_copy_source(received, select_headers(parsed.headers, ("if-match",)))
+            ]
             if not _is_null_version(latest_source[0].response):
                 raise _SourceIsKept
             return latest_source[0]
@@ -109,7 +111,7 @@ class CopyHandler(ObjectHandlerBase):
     async def _copy_content(self, received: ReceivedRequest, http: BaseRequest, *, replaces_source: bool) -> Response:
         """Store the ciphertext again, with the data key encrypted for the new object."""
         parsed = received.parsed
-        source_object = await self._reader.find_source(received)
+        source_object = await self._reader.find_copy_source(received)
         state = await self._build_copy_metadata(received, source_object)
         self._store.require_capacity(source_object.stored_size)
         conditions = select_headers(parsed.headers, CONDITIONAL_WRITE_HEADERS)
@@ -182,7 +184,7 @@ def _build_put_headers(state: ObjectMetadataUpdate) -> dict[str, str]:
             )
     headers = {name: value.encode().decode("latin-1") for name, value in described.items()}
     headers[ENVELOPE_HEADER] = EnvelopeMetadata(
-        state.data_keys[0], state.seal, list_empty_metadata_headers(described)
+        state.data_keys[0], state.seal, list_metadata_names_with_empty_value(described)
     ).encode()
     return headers | ({TAGGING_HEADER: format_tagging_header(state.tags)} if state.tags else {})
 
@@ -200,7 +202,7 @@ def _is_null_version(response: aiohttp.ClientResponse) -> bool:
 
 
 def _build_copy_response(etag: str, http_date: str, headers: Mapping[str, str]) -> Response:
-    members = {"ETag": to_client_etag(etag), "LastModified": to_xml_timestamp(http_date)}
+    members = {"ETag": convert_etag_for_client(etag), "LastModified": to_xml_timestamp(http_date)}
     return build_xml_response(encode_document("CopyObjectResult", members), headers)
 
 

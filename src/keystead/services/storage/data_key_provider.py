@@ -92,9 +92,9 @@ class DataKeyProvider:
 
     async def generate_data_key(self, received: ReceivedRequest, *, has_parts: bool) -> DataKey:
         """Return a new data key for the object that the request stores; raises as ``authorize_request`` does."""
-        response, _ = await self._execute_with_default_key(received)
+        response, _ = await self._call_kms_creating_default_key_if_needed(received)
         return DataKey(
-            Secret.from_library_bytes(response.plaintext), _to_stored_data_key(response, has_parts=has_parts)
+            Secret.from_bytes_erasing_original(response.plaintext), _to_stored_data_key(response, has_parts=has_parts)
         )
 
     async def decrypt_data_keys(self, received: ReceivedRequest, *stored: Sequence[StoredDataKey]) -> list[Secret]:
@@ -104,7 +104,7 @@ class DataKeyProvider:
         the KMS key version of the newest one is missing, as after a restore from a backup. Raises the same errors as
         ``authorize_request``.
         """
-        return await _try_newest_first(stored, lambda chosen: self._decrypt(received, chosen))
+        return await _try_data_key_copies_newest_first(stored, lambda chosen: self._decrypt(received, chosen))
 
     async def _decrypt(self, received: ReceivedRequest, stored: tuple[StoredDataKey, ...]) -> list[Secret]:
         permitted = await self.authorize_request(received, data_keys=stored)
@@ -112,7 +112,7 @@ class DataKeyProvider:
         try:
             for index in range(len(permitted.request.key_requests)):
                 response = await self._execute_key_request(permitted, index)
-                secrets.append(Secret.from_library_bytes(response.plaintext))
+                secrets.append(Secret.from_bytes_erasing_original(response.plaintext))
         except BaseException:
             for secret in secrets:
                 secret.wipe()
@@ -139,17 +139,18 @@ class DataKeyProvider:
         """
 
         async def encrypt(chosen: tuple[StoredDataKey, ...]) -> DataKey:
-            response, permitted = await self._execute_with_default_key(
+            response, permitted = await self._call_kms_creating_default_key_if_needed(
                 received, data_keys=chosen, copies_tags=copies_tags
             )
             plaintext = (await self._execute_key_request(permitted, 1)).plaintext if needs_plaintext else bytes(1)
             return DataKey(
-                Secret.from_library_bytes(plaintext), _to_stored_data_key(response, has_parts=stored[0].has_parts)
+                Secret.from_bytes_erasing_original(plaintext),
+                _to_stored_data_key(response, has_parts=stored[0].has_parts),
             )
 
-        return await _try_newest_first((stored,), encrypt)
+        return await _try_data_key_copies_newest_first((stored,), encrypt)
 
-    async def _execute_with_default_key(
+    async def _call_kms_creating_default_key_if_needed(
         self,
         received: ReceivedRequest,
         **extra_fields: Any,  # noqa: ANN401 - as above
@@ -180,7 +181,7 @@ class DataKeyProvider:
             await self._keys.execute(request, permitted.voucher, permitted.request.region)
 
 
-async def _try_newest_first(
+async def _try_data_key_copies_newest_first(
     stored: Sequence[Sequence[StoredDataKey]], use: Callable[[tuple[StoredDataKey, ...]], Awaitable[T]]
 ) -> T:
     """Call ``use`` with the newest encrypted copies of the data keys, and fall back to older copies if needed.

@@ -21,11 +21,11 @@ from keystead.services.storage import null_versions
 from keystead.services.storage.null_versions import ObjectVersions
 from keystead.services.storage.object_store import ObjectStore, require_success
 from keystead.services.storage.part_records import gather_in_batches
-from keystead.services.storage.remnants import remove_ceph_deletion_leftover
-from keystead.services.storage.responses import extract_object_headers, to_store_etags
-from keystead.services.storage.running_writes import RunningWrite
-from keystead.services.storage.store_products import StoreProduct
-from keystead.services.storage.stored_objects import build_object_path, build_version_query
+from keystead.services.storage.remnants import remove_empty_object_left_by_ceph
+from keystead.services.storage.responses import convert_etags_for_object_store, extract_object_headers
+from keystead.services.storage.running_writes import InFlightWrite
+from keystead.services.storage.store_products import ObjectStoreSoftware
+from keystead.services.storage.stored_objects import build_object_path, build_query_string_for_object
 from keystead.services.storage.versions import (
     DELETE_MARKER_HEADER,
     NULL_VERSION,
@@ -36,7 +36,7 @@ from keystead.services.storage.versions import (
 from keystead.services.storage.writes import check_no_concurrent_write, needs_exclusive_commit, track_write
 
 _ALLOWED_ELEMENTS: Final = frozenset(("Key", "VersionId", "ETag"))
-_NO_OBJECT_VERSIONS: Final = ObjectVersions()
+_EMPTY_VERSION_LIST: Final = ObjectVersions()
 
 
 class Deletion(msgspec.Struct, frozen=True, gc=False):
@@ -77,7 +77,7 @@ def parse_deletions(bucket: str, body: bytes) -> tuple[list[Deletion], bool]:
             raise ServiceError("MalformedXML", "Each object must have one Key, and at most one VersionId and one ETag.")
         name = ObjectName(bucket, members["Key"], members.get("VersionId", ""))
         encode_object_key(name.key)  # raises for a key that is too long
-        deletions.append(Deletion(name, to_store_etags("if-match", members.get("ETag", ""))))
+        deletions.append(Deletion(name, convert_etags_for_object_store("if-match", members.get("ETag", ""))))
     return deletions, root.findtext("{*}Quiet", "").strip().lower() in ("true", "1")
 
 
@@ -99,7 +99,7 @@ async def delete_object(store: ObjectStore, deletion: Deletion, headers: Mapping
         for _, error in plan.rejected:
             raise error
         (accepted,) = plan.accepted
-        name, stack = accepted.name, plan.stacks.get(accepted.name.key, _NO_OBJECT_VERSIONS)
+        name, stack = accepted.name, plan.stacks.get(accepted.name.key, _EMPTY_VERSION_LIST)
         result: Mapping[str, str]
         if stack.is_null_version_current and name.version not in ("", NULL_VERSION):
             # Use DeleteObjects: with SeaweedFS's DeleteObject, the version ``null`` would stop being the current one.
@@ -109,7 +109,7 @@ async def delete_object(store: ObjectStore, deletion: Deletion, headers: Mapping
         else:
             condition = {"if-match": accepted.etag} if accepted.etag else {}
             response, body = await store.read(
-                "DELETE", build_object_path(name), build_version_query(name), {**headers, **condition}
+                "DELETE", build_object_path(name), build_query_string_for_object(name), {**headers, **condition}
             )
             require_success(response, body)
             result = extract_object_headers(response)
@@ -151,9 +151,9 @@ async def _run_deletions(store: ObjectStore, deletions: Sequence[Deletion]) -> A
         await _finish_null_version_deletions(store, plan)
 
 
-async def _plan_deletions(store: ObjectStore, deletions: Sequence[Deletion], write: RunningWrite) -> _DeletionPlan:
+async def _plan_deletions(store: ObjectStore, deletions: Sequence[Deletion], write: InFlightWrite) -> _DeletionPlan:
     plan, bucket = _DeletionPlan(), deletions[0].name.bucket
-    versioning = await read_versioning(store, bucket) if store.product is StoreProduct.SEAWEEDFS else ""
+    versioning = await read_versioning(store, bucket) if store.product is ObjectStoreSoftware.SEAWEEDFS else ""
     version_ids: defaultdict[str, set[str]] = defaultdict(set)
     for deletion in deletions:
         if versioning == "Suspended" or (versioning and deletion.name.version):
@@ -161,23 +161,27 @@ async def _plan_deletions(store: ObjectStore, deletions: Sequence[Deletion], wri
     reads = [partial(null_versions.read_object_versions, store, ObjectName(bucket, key)) for key in version_ids]
     plan.stacks = dict(zip(version_ids, await gather_in_batches(reads), strict=True))
     for deletion in deletions:
-        name, stack = deletion.name, plan.stacks.get(deletion.name.key, _NO_OBJECT_VERSIONS)
+        name, stack = deletion.name, plan.stacks.get(deletion.name.key, _EMPTY_VERSION_LIST)
         try:
-            if deletion.etag and store.product is StoreProduct.CEPH:
+            if deletion.etag and store.product is ObjectStoreSoftware.CEPH:
                 raise ServiceError("NotImplemented", "The object store (Ceph) ignores conditions on deletions.")
-            if store.product is StoreProduct.SEAWEEDFS and not versioning and name.version not in ("", NULL_VERSION):
+            if (
+                store.product is ObjectStoreSoftware.SEAWEEDFS
+                and not versioning
+                and name.version not in ("", NULL_VERSION)
+            ):
                 raise build_invalid_version_error()  # SeaweedFS would ignore the version, and delete the object
             if deletion.etag:
                 await check_no_concurrent_write(store, name, write)
             stack.check_deletion(name.version, version_ids[name.key])
             is_suspended = versioning == "Suspended" and not name.version
-            plan.accepted.append(_plan_deletion_without_null_marker(deletion, stack) if is_suspended else deletion)
+            plan.accepted.append(_adapt_deletion_to_suspended_versioning(deletion, stack) if is_suspended else deletion)
         except ServiceError as error:
             plan.rejected.append((name, error))
     return plan
 
 
-def _plan_deletion_without_null_marker(deletion: Deletion, stack: ObjectVersions) -> Deletion:
+def _adapt_deletion_to_suspended_versioning(deletion: Deletion, stack: ObjectVersions) -> Deletion:
     """Rewrite a deletion in a bucket with suspended versioning so that it creates no delete marker.
 
     Such a marker would have the version ID ``null``, which SeaweedFS mishandles.
@@ -196,7 +200,9 @@ async def _finish_null_version_deletions(store: ObjectStore, plan: _DeletionPlan
     for name in names:
         if name.key in plan.stacks:
             await null_versions.finish_null_version_deletion(store, name, plan.stacks[name.key])
-    await gather_in_batches([partial(remove_ceph_deletion_leftover, store, build_object_path(name)) for name in names])
+    await gather_in_batches(
+        [partial(remove_empty_object_left_by_ceph, store, build_object_path(name)) for name in names]
+    )
 
 
 async def _send_delete_objects(

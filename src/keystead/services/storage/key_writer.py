@@ -14,7 +14,7 @@ _POLL_INTERVAL_SECONDS: Final = 0.1
 _MAX_POLL_ATTEMPTS: Final = 100
 
 
-class PollingKeyWriter(KeyWriter):
+class CoordinatorBackedKeyWriter(KeyWriter):
     """Waits until a coordinator has stored a new key. Owned by one event loop."""
 
     def __init__(self, reader: KeyReader) -> None:

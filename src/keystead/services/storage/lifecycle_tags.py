@@ -13,7 +13,7 @@ from hashlib import md5
 from http import HTTPStatus
 from typing import Final
 
-from keystead.core.objects.amendments import build_metadata_update_path_prefix
+from keystead.core.objects.amendments import build_prefix_for_metadata_updates
 from keystead.core.objects.data_keys import parse_tagging_document
 from keystead.core.objects.documents import get_local_name
 from keystead.core.objects.key_encoding import decode_object_key, encode_object_key
@@ -22,8 +22,13 @@ from keystead.core.objects.requests import ObjectName
 from keystead.errors import FormatError, ServiceError
 from keystead.services.storage.amendments import MetadataUpdateStore
 from keystead.services.storage.object_store import ObjectStore, StoreError, require_success
-from keystead.services.storage.stored_listings import VERSION_LISTING, ObjectStoreListing
-from keystead.services.storage.stored_objects import ObjectReader, StoredObject, build_object_path, build_version_query
+from keystead.services.storage.stored_listings import LIST_OBJECT_VERSIONS_API, ObjectStoreListing
+from keystead.services.storage.stored_objects import (
+    ObjectReader,
+    StoredObject,
+    build_object_path,
+    build_query_string_for_object,
+)
 from keystead.services.storage.versions import VERSION_HEADER
 
 _MAX_CHECKED_VERSIONS: Final = 100_000
@@ -74,17 +79,17 @@ async def _check_bucket(
         return
     # The name of an amendment has only a digest of the object's key, so the keys have to come from a listing of the
     # bucket.
-    amended = {name[: name.rindex("-") + 1] for name in await amendments.list_paths(ObjectName(bucket, ""))}
+    amended = {name[: name.rindex("-") + 1] for name in await amendments.list_paths_of_updates(ObjectName(bucket, ""))}
     if not amended:
         return
     reader = ObjectReader(store, amendments)
     for prefix in sorted({tag_filter.prefix for tag_filter in filters}):
         async for name in _list_versions(store, bucket, prefix):
-            if build_metadata_update_path_prefix(name) in amended:
-                await _check_listed_version(store, reader, filters, name)
+            if build_prefix_for_metadata_updates(name) in amended:
+                await _check_version_against_tag_filters(store, reader, filters, name)
 
 
-async def _check_listed_version(
+async def _check_version_against_tag_filters(
     store: ObjectStore, reader: ObjectReader, filters: Collection[TagFilter], name: ObjectName
 ) -> None:
     try:
@@ -119,13 +124,13 @@ async def _read_original_tags(store: ObjectStore, stored_object: StoredObject) -
         stored_object.name.key,
         stored_object.response.headers.get(VERSION_HEADER, stored_object.name.version),
     )
-    response, body = await store.read("GET", build_object_path(name), build_version_query(name, "tagging"))
+    response, body = await store.read("GET", build_object_path(name), build_query_string_for_object(name, "tagging"))
     require_success(response, body)
     return parse_tagging_document(body)
 
 
 async def _list_versions(store: ObjectStore, bucket: str, prefix: str) -> AsyncIterator[ObjectName]:
-    listing, marker, count = ObjectStoreListing(store, bucket, VERSION_LISTING), ("", ""), 0
+    listing, marker, count = ObjectStoreListing(store, bucket, LIST_OBJECT_VERSIONS_API), ("", ""), 0
     while listing.has_more:
         if count >= _MAX_CHECKED_VERSIONS:
             raise ServiceError(

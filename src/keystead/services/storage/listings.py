@@ -21,23 +21,23 @@ from keystead.core.objects.key_encoding import MAX_UNICODE_CHARACTER, decode_obj
 from keystead.errors import FormatError, ServiceError
 from keystead.services.storage.data_key_provider import DataKeyProvider, ReceivedRequest
 from keystead.services.storage.object_store import ObjectStore
-from keystead.services.storage.responses import build_xml_response, to_client_etag
-from keystead.services.storage.store_products import StoreProduct
+from keystead.services.storage.responses import build_xml_response, convert_etag_for_client
+from keystead.services.storage.store_products import ObjectStoreSoftware
 from keystead.services.storage.stored_listings import (
+    LIST_MULTIPART_UPLOADS_API,
+    LIST_OBJECT_VERSIONS_API,
+    LIST_OBJECTS_API,
     MAX_PAGE_SIZE,
-    OBJECT_LISTING,
-    UPLOAD_LISTING,
-    VERSION_LISTING,
-    ListingKind,
+    ListingApi,
     ObjectStoreListing,
 )
 
 _MAX_PAGE_SIZE_DIGITS: Final = 10
 """As in Amazon S3."""
 _LISTING_KINDS: Final = {
-    "ListObjects": OBJECT_LISTING,
-    "ListObjectVersions": VERSION_LISTING,
-    "ListMultipartUploads": UPLOAD_LISTING,
+    "ListObjects": LIST_OBJECTS_API,
+    "ListObjectVersions": LIST_OBJECT_VERSIONS_API,
+    "ListMultipartUploads": LIST_MULTIPART_UPLOADS_API,
 }
 
 
@@ -77,7 +77,7 @@ class ListingPage(msgspec.Struct):
             self.prefixes.append(common)
             self.last_key, self.last_id = common, ""
         else:
-            self.entries.append((get_local_name(entry), {"Key": key, **_convert_entry(entry)}))
+            self.entries.append((get_local_name(entry), {"Key": key, **_convert_listing_entry_for_client(entry)}))
             self.last_key, self.last_id = key, identifier
         return True
 
@@ -94,9 +94,9 @@ class ListingHandler:
         await self._key_provider.authorize_request(received)
         kind, parameters = _LISTING_KINDS[received.parsed.operation.name], received.parsed.parameters
         page = _parse_page_request(kind, parameters)
-        fill = _fill_with_uploads if kind is UPLOAD_LISTING else _fill_page
+        fill = _fill_page_with_multipart_uploads if kind is LIST_MULTIPART_UPLOADS_API else _fill_page
         await fill(page, ObjectStoreListing(self._store, received.parsed.target.bucket, kind))
-        if kind is VERSION_LISTING and self._store.product is StoreProduct.SEAWEEDFS:
+        if kind is LIST_OBJECT_VERSIONS_API and self._store.product is ObjectStoreSoftware.SEAWEEDFS:
             _reorder_null_versions(page.entries)
         members = _render_page(page, kind, parameters, received.parsed.target.bucket)
         return build_xml_response(encode_document(kind.root_element, members))
@@ -113,14 +113,14 @@ async def _fill_page(page: ListingPage, listing: ObjectStoreListing) -> None:
             with suppress(FormatError):  # not written by the storage service
                 if not page.add(entry, decode_object_key(name), identifier):
                     return
-            if listing.name_resolver.is_near_query_limit and page.last_key:
+            if listing.name_resolver.is_running_out_of_lookups and page.last_key:
                 page.is_truncated = True
                 return
         if page.last_key in page.prefixes[-1:]:
             name, identifier = encode_key_prefix(page.last_key) + MAX_UNICODE_CHARACTER, ""
 
 
-async def _fill_with_uploads(page: ListingPage, listing: ObjectStoreListing) -> None:
+async def _fill_page_with_multipart_uploads(page: ListingPage, listing: ObjectStoreListing) -> None:
     """Read all multipart uploads, sort them by object key, and add them to ``page`` until it is full."""
     found: list[tuple[str, str, Element]] = []
     async for name, entry in listing.list_uploads(encode_key_prefix(page.prefix)):
@@ -160,14 +160,14 @@ def decode_continuation_token(parameters: Mapping[str, str]) -> str:
         raise ServiceError("InvalidArgument", "The continuation token provided is incorrect") from None
 
 
-def _parse_page_request(kind: ListingKind, parameters: Mapping[str, str]) -> ListingPage:
+def _parse_page_request(kind: ListingApi, parameters: Mapping[str, str]) -> ListingPage:
     """Return an empty ``ListingPage`` with the prefix, delimiter, size and starting point that the client requested.
 
     Raises ServiceError InvalidArgument for an invalid parameter.
     """
     max_entries = parse_page_size(parameters, kind.page_size_parameter, MAX_PAGE_SIZE)
     after = parameters.get(
-        "marker" if kind is OBJECT_LISTING and "list-type" not in parameters else kind.marker_parameter, ""
+        "marker" if kind is LIST_OBJECTS_API and "list-type" not in parameters else kind.marker_parameter, ""
     )
     after = decode_continuation_token(parameters) or after
     if parameters.get("encoding-type", "") not in ("", "url"):
@@ -184,13 +184,13 @@ def _parse_page_request(kind: ListingKind, parameters: Mapping[str, str]) -> Lis
 
 
 def _render_page(
-    page: ListingPage, kind: ListingKind, parameters: Mapping[str, str], bucket: str
+    page: ListingPage, kind: ListingApi, parameters: Mapping[str, str], bucket: str
 ) -> Iterator[tuple[str, XmlContent]]:
     """Yield the XML elements of the response."""
     is_url = parameters.get("encoding-type") == "url"
     encode: Callable[[str], str] = (lambda value: quote(value, "/-_.~*")) if is_url else str
 
-    yield ("Bucket" if kind is UPLOAD_LISTING else "Name"), bucket
+    yield ("Bucket" if kind is LIST_MULTIPART_UPLOADS_API else "Name"), bucket
     yield "Prefix", encode(page.prefix)
     yield kind.page_size_parameter.title().replace("-", ""), str(page.max_entries)
     yield "IsTruncated", "true" if page.is_truncated else "false"
@@ -198,10 +198,10 @@ def _render_page(
         yield "Delimiter", encode(page.delimiter)
     if is_url:
         yield "EncodingType", "url"
-    if kind is not OBJECT_LISTING:
-        yield from _render_markers(page, _get_id_marker_name(kind), encode)
+    if kind is not LIST_OBJECTS_API:
+        yield from _render_markers(page, _get_pagination_element_name(kind), encode)
     elif "list-type" in parameters:
-        yield from _render_continuation(page, parameters, encode)
+        yield from _render_list_objects_v2_pagination(page, parameters, encode)
     else:
         yield "Marker", encode(page.start_after)
         if page.is_truncated:
@@ -223,7 +223,7 @@ def _render_markers(
         yield f"Next{id_marker}", page.last_id
 
 
-def _render_continuation(
+def _render_list_objects_v2_pagination(
     page: ListingPage, parameters: Mapping[str, str], encode: Callable[[str], str]
 ) -> Iterator[tuple[str, XmlContent]]:
     """Yield the key count and the pagination elements of ListObjectsV2."""
@@ -257,11 +257,11 @@ def _reorder_null_versions(entries: list[tuple[str, dict[str, str | int]]]) -> N
             entries.insert(index, entries.pop(start))
 
 
-def _get_id_marker_name(kind: ListingKind) -> str:
-    return "VersionIdMarker" if kind is VERSION_LISTING else "UploadIdMarker"
+def _get_pagination_element_name(kind: ListingApi) -> str:
+    return "VersionIdMarker" if kind is LIST_OBJECT_VERSIONS_API else "UploadIdMarker"
 
 
-def _convert_entry(entry: Element) -> dict[str, str | int]:
+def _convert_listing_entry_for_client(entry: Element) -> dict[str, str | int]:
     """Convert an entry of the object store's listing to the fields that the client sees, except Key and Owner.
 
     Size becomes the plaintext size, and the ETag is converted with ``convert_etag_for_client``.
@@ -269,7 +269,7 @@ def _convert_entry(entry: Element) -> dict[str, str | int]:
     members: dict[str, str | int] = {get_local_name(member): member.text or "" for member in entry if not len(member)}
     members.pop("Key", None)
     if "ETag" in members:
-        members["ETag"] = to_client_etag(str(members["ETag"]))
+        members["ETag"] = convert_etag_for_client(str(members["ETag"]))
     if "Size" in members:
         stored = int(str(members["Size"]))
         size = layout.compute_plaintext_size(stored)

@@ -5,11 +5,11 @@ from contextlib import asynccontextmanager
 from http import HTTPStatus
 from typing import Final
 
-from keystead.core.objects.missing_objects import LISTING_DENIED_MARKER, find_required_object
+from keystead.core.objects.missing_objects import CALLER_MAY_NOT_LIST_BUCKET, find_required_object
 from keystead.errors import ServiceError
 from keystead.services.storage.data_key_provider import DataKeyProvider, ReceivedRequest
 from keystead.services.storage.object_store import ObjectStore, StoreError
-from keystead.services.storage.versions import DELETE_MARKER_HEADER, translate_missing_error
+from keystead.services.storage.versions import DELETE_MARKER_HEADER, translate_not_found_error
 
 _SUBRESOURCES: Final = ("tagging", "retention", "legal-hold")
 _MISSING_OBJECT_CODES: Final = ("NoSuchKey", "NoSuchVersion")
@@ -23,7 +23,7 @@ async def hide_missing_object(key_provider: DataKeyProvider, received: ReceivedR
     except ServiceError as error:
         if error.code in _MISSING_OBJECT_CODES and find_required_object(received.parsed) is not None:
             permitted = await key_provider.authorize_request(received)
-            if permitted.request.content == LISTING_DENIED_MARKER:
+            if permitted.request.content == CALLER_MAY_NOT_LIST_BUCKET:
                 raise ServiceError("AccessDenied", "Access Denied") from None
         raise
 
@@ -42,7 +42,7 @@ async def report_delete_marker(store: ObjectStore, received: ReceivedRequest) ->
         is_concerned = bool(source.version) if source else any(name in parameters for name in _SUBRESOURCES)
         if not is_concerned or error.code not in _MISSING_OBJECT_CODES:
             raise
-        translated = await translate_missing_error(store, source or received.parsed.target, error)
+        translated = await translate_not_found_error(store, source or received.parsed.target, error)
         if DELETE_MARKER_HEADER not in translated.headers:
             raise
         if source:

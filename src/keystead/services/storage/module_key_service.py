@@ -11,7 +11,7 @@ from keystead.key_requests.execution import RequestExecutor
 from keystead.services.storage.data_key_provider import KeyService
 
 
-class ModuleKeyService(KeyService):
+class SecurityModuleKmsClient(KeyService):
     """Executes KMS requests in all regions that this storage service serves."""
 
     def __init__(self, admission: AdmissionController, executions: Mapping[Region, RequestExecutor]) -> None:

@@ -12,20 +12,20 @@ from keystead.core.objects.documents import FORBIDDEN_XML_CHARACTERS
 from keystead.errors import ServiceError
 
 _REPLACEMENT_CHARACTER: Final = "\ufffd"
-_CANDIDATE_CHARACTERS: Final = sorted({*FORBIDDEN_XML_CHARACTERS, _REPLACEMENT_CHARACTER} - {"\0"})
+_CHARACTERS_REPLACED_IN_LISTINGS: Final = sorted({*FORBIDDEN_XML_CHARACTERS, _REPLACEMENT_CHARACTER} - {"\0"})
 """The characters that U+FFFD can stand for. SeaweedFS stores no name with NUL."""
 _MAX_QUERIES_PER_PAGE: Final = 2_000
 """Limit on object store queries for one page of a listing. A name with 30 control characters needs half of them."""
 
 
-class ListedNameResolver:
+class GarbledObjectNameResolver:
     """Resolves the names of one page, with a bounded number of queries."""
 
     def __init__(self) -> None:
         self._query_count = 0
 
     @property
-    def is_near_query_limit(self) -> bool:
+    def is_running_out_of_lookups(self) -> bool:
         """Whether the listing page should end early, because resolving names has taken too many requests.
 
         Each page may send the object store ``_MAX_QUERIES_PER_PAGE`` requests, and a single name can need half of them.
@@ -50,7 +50,7 @@ class ListedNameResolver:
             if self._query_count >= _MAX_QUERIES_PER_PAGE:
                 return listed_name
             name = await self._find_matching_prefix(
-                [name + character + following for character in _CANDIDATE_CHARACTERS], has_prefix
+                [name + character + following for character in _CHARACTERS_REPLACED_IN_LISTINGS], has_prefix
             )
             if not name:
                 raise ServiceError("ServiceUnavailable", "The bucket changed while it was being listed. Try again.")

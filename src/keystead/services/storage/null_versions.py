@@ -21,8 +21,8 @@ import msgspec
 from keystead.core.objects.requests import ObjectName
 from keystead.errors import ServiceError
 from keystead.services.storage.object_store import ObjectStore, require_success
-from keystead.services.storage.store_products import StoreProduct
-from keystead.services.storage.stored_objects import build_object_path, build_version_query
+from keystead.services.storage.store_products import ObjectStoreSoftware
+from keystead.services.storage.stored_objects import build_object_path, build_query_string_for_object
 from keystead.services.storage.versions import (
     NULL_VERSION,
     SEAWEEDFS_VERSIONS_SUFFIX,
@@ -126,7 +126,7 @@ async def finish_null_version_deletion(store: ObjectStore, name: ObjectName, sta
         )  # until the object is read, listings show no version as the latest
 
 
-async def can_evaluate_conditions(store: ObjectStore, name: ObjectName) -> bool:
+async def is_conditional_put_reliable(store: ObjectStore, name: ObjectName) -> bool:
     """Whether SeaweedFS would evaluate a conditional PutObject against the current version only."""
     if await read_versioning(store, name.bucket) != "Suspended":
         return True
@@ -139,11 +139,13 @@ async def require_new_version_visible(store: ObjectStore, name: ObjectName, vers
 
     If it is, delete the new version and raise ServiceError.
     """
-    if store.product is not StoreProduct.SEAWEEDFS or not version_id or not _is_ascending_version_id(version_id):
+    if store.product is not ObjectStoreSoftware.SEAWEEDFS or not version_id or not _is_ascending_version_id(version_id):
         return
     if ObjectVersions(await list_versions(store, name)).has_null_delete_marker:
         await store.read(
-            "DELETE", build_object_path(name), build_version_query(ObjectName(name.bucket, name.key, version_id))
+            "DELETE",
+            build_object_path(name),
+            build_query_string_for_object(ObjectName(name.bucket, name.key, version_id)),
         )
         raise ServiceError(
             "NotImplemented",
@@ -154,5 +156,5 @@ async def require_new_version_visible(store: ObjectStore, name: ObjectName, vers
 
 async def wait_after_suspending_versioning(store: ObjectStore) -> None:
     """Wait until new writes get a later timestamp than all existing versions, so that their order is known."""
-    if store.product is StoreProduct.SEAWEEDFS:
+    if store.product is ObjectStoreSoftware.SEAWEEDFS:
         await asyncio.sleep(_TIME_RESOLUTION_SECONDS)

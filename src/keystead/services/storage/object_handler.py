@@ -2,10 +2,10 @@
 
 from keystead.core.ports import Randomness
 from keystead.services.storage.amendments import MetadataUpdateStore
-from keystead.services.storage.changes import MetadataUpdateHandler
+from keystead.services.storage.changes import ObjectMetadataHandler
 from keystead.services.storage.data_key_provider import DataKeyProvider
 from keystead.services.storage.object_store import ObjectStore
-from keystead.services.storage.stored_objects import ClientObjectReader
+from keystead.services.storage.stored_objects import RequestAwareObjectReader
 from keystead.services.storage.transfers import TransferLimiter
 
 
@@ -16,8 +16,8 @@ class ObjectHandlerBase:
         self,
         store: ObjectStore,
         key_provider: DataKeyProvider,
-        reader: ClientObjectReader,
-        changes: MetadataUpdateHandler,
+        reader: RequestAwareObjectReader,
+        changes: ObjectMetadataHandler,
         amendments: MetadataUpdateStore,
         transfers: TransferLimiter,
         randomness: Randomness,

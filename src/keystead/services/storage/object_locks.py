@@ -16,8 +16,8 @@ from keystead.services.storage.object_handler import ObjectHandlerBase
 from keystead.services.storage.object_store import require_success
 from keystead.services.storage.objects import select_headers
 from keystead.services.storage.responses import extract_object_headers
-from keystead.services.storage.store_products import StoreProduct
-from keystead.services.storage.stored_objects import StoredObject, build_object_path, build_version_query
+from keystead.services.storage.store_products import ObjectStoreSoftware
+from keystead.services.storage.stored_objects import StoredObject, build_object_path, build_query_string_for_object
 from keystead.services.storage.versions import NULL_VERSION, VERSION_HEADER
 
 _MAX_DOCUMENT_BYTES: Final = 65_536
@@ -40,11 +40,11 @@ class ObjectLockHandler(ObjectHandlerBase):
         stored_object = await self._reader.find(name, {})
         stored_object.response.close()
         name = replace(name, version=stored_object.response.headers.get(VERSION_HEADER, name.version))
-        if self._store.product is StoreProduct.SEAWEEDFS:
+        if self._store.product is ObjectStoreSoftware.SEAWEEDFS:
             await self._prepare_for_seaweedfs_lock(replace(stored_object, name=name))
         headers = select_headers(received.parsed.headers, (BYPASS_GOVERNANCE_HEADER,))
         response, content = await self._store.read(
-            "PUT", build_object_path(name), build_version_query(name, subresource), headers, body
+            "PUT", build_object_path(name), build_query_string_for_object(name, subresource), headers, body
         )
         require_success(response, content)
         return Response(headers=extract_object_headers(response))

@@ -16,8 +16,8 @@ from keystead.core.protocols.sigv4.s3 import UNSIGNED_PAYLOAD, Signer
 from keystead.errors import ServiceError
 from keystead.primitives.digest import sha256
 from keystead.primitives.tls import create_client_context
-from keystead.services.storage.running_writes import RunningWrites
-from keystead.services.storage.store_products import StoreProduct, detect_object_store_product
+from keystead.services.storage.running_writes import InFlightWriteTracker
+from keystead.services.storage.store_products import ObjectStoreSoftware, detect_object_store_product
 
 _READ_TIMEOUT_SECONDS: Final = 30.0
 _MAX_CONCURRENT_SHORT_REQUESTS: Final = 512
@@ -66,7 +66,7 @@ MAX_RESPONSE_BYTES: Final = 16 * 1024 * 1024
 class ObjectStore:
     """Sends signed requests to the object store. Owned by one event loop."""
 
-    product = StoreProduct.OTHER
+    product = ObjectStoreSoftware.OTHER
     """The software that the object store runs. It is detected from the first response.
 
     It is therefore known once any request is authorized, because authorization reads a bucket record from the store.
@@ -82,7 +82,7 @@ class ObjectStore:
         self._host = URL(url).authority
         self._signer = signer
         self.clock = clock
-        self.running_writes = RunningWrites()
+        self.running_writes = InFlightWriteTracker()
         self._short_pool: aiohttp.ClientSession | None = None
         """The connection pool for requests that never wait for a client."""
         self._streaming_pool: aiohttp.ClientSession | None = None
@@ -169,7 +169,7 @@ class ObjectStore:
             if isinstance(error.__cause__, ServiceError):  # raised while reading the client's body
                 raise error.__cause__ from None
             raise build_store_unavailable_error() from None
-        if self.product is StoreProduct.OTHER:
+        if self.product is ObjectStoreSoftware.OTHER:
             self.product = detect_object_store_product(response.headers)
         return response
 
@@ -239,7 +239,7 @@ class ObjectStore:
                 return False
             token = f"&continuation-token={quote_name(next_token)}"
 
-    async def require_written(
+    async def require_upload_success(
         self, name: str, condition: Mapping[str, str], response: aiohttp.ClientResponse, response_body: bytes
     ) -> None:
         """Raise as ``require_success`` does, but NoSuchKey if ``If-Match`` failed because the object is missing."""

@@ -27,12 +27,12 @@ from keystead.services.storage.responses import (
     build_damaged_object_error,
     build_encryption_headers,
     build_xml_response,
+    convert_etag_for_client,
     extract_object_headers,
-    to_client_etag,
 )
 from keystead.services.storage.stored_objects import StoredObject, retry_on_conflict
 from keystead.services.storage.transfers import TransferProgress
-from keystead.services.storage.versions import translate_missing_error
+from keystead.services.storage.versions import translate_not_found_error
 from keystead.services.storage.writes import CONDITIONAL_WRITE_HEADERS, write_object
 
 T = TypeVar("T")
@@ -104,7 +104,11 @@ class ObjectHandler(ObjectHandlerBase):
         )
         storage_class = stored_object.response.headers.get("x-amz-storage-class", "STANDARD")
         body = render_attributes(
-            received.parsed.headers, to_client_etag(stored_object.etag), storage_class, stored_object.size, parts
+            received.parsed.headers,
+            convert_etag_for_client(stored_object.etag),
+            storage_class,
+            stored_object.size,
+            parts,
         )
         return build_xml_response(
             body, select_headers(extract_object_headers(stored_object.response), ("Last-Modified", "x-amz-version-id"))
@@ -142,7 +146,7 @@ class ObjectHandler(ObjectHandlerBase):
         try:
             return await retry_on_conflict(attempt)
         except StoreError as error:
-            raise await translate_missing_error(self._store, received.parsed.target, error) from None
+            raise await translate_not_found_error(self._store, received.parsed.target, error) from None
 
     async def _get(self, received: ReceivedRequest, http: BaseRequest, transfer: TransferProgress) -> StreamResponse:
         headers = received.parsed.headers

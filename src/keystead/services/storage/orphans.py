@@ -16,17 +16,22 @@ from contextlib import aclosing
 from http import HTTPStatus
 from typing import Final
 
-from keystead.core.objects.amendments import build_metadata_update_path, build_metadata_update_path_prefix
+from keystead.core.objects.amendments import build_path_for_metadata_update, build_prefix_for_metadata_updates
 from keystead.core.objects.data_keys import ENVELOPE_HEADER
 from keystead.core.objects.documents import get_local_name
 from keystead.core.objects.key_encoding import decode_object_key, encode_object_key
 from keystead.core.objects.requests import ObjectName
 from keystead.errors import FormatError, ServiceError
 from keystead.services.storage.object_store import ObjectStore, StoreError
-from keystead.services.storage.stored_listings import OBJECT_LISTING, VERSION_LISTING, ListingKind, ObjectStoreListing
-from keystead.services.storage.stored_objects import build_object_path, build_version_query
+from keystead.services.storage.stored_listings import (
+    LIST_OBJECT_VERSIONS_API,
+    LIST_OBJECTS_API,
+    ListingApi,
+    ObjectStoreListing,
+)
+from keystead.services.storage.stored_objects import build_object_path, build_query_string_for_object
 
-_ORPHAN_CHECK_LISTING_KINDS: Final = (VERSION_LISTING, OBJECT_LISTING, VERSION_LISTING)
+_LISTINGS_THAT_CONFIRM_DELETION: Final = (LIST_OBJECT_VERSIONS_API, LIST_OBJECTS_API, LIST_OBJECT_VERSIONS_API)
 """The listings that must all agree. Stores implement the two kinds separately, so one can expose the other's bug.
 
 Versions are listed twice, because only that kind of listing shows noncurrent versions.
@@ -51,7 +56,7 @@ async def find_orphaned_metadata_updates(
     """
     candidates = set(amendments)
     try:
-        for kind in _ORPHAN_CHECK_LISTING_KINDS:
+        for kind in _LISTINGS_THAT_CONFIRM_DELETION:
             if candidates:
                 candidates -= await _find_metadata_updates_in_use(store, scope, kind, candidates)
     except (_Inconclusive, ServiceError, FormatError):
@@ -60,7 +65,7 @@ async def find_orphaned_metadata_updates(
 
 
 async def _find_metadata_updates_in_use(
-    store: ObjectStore, scope: ObjectName, kind: ListingKind, amendments: set[str]
+    store: ObjectStore, scope: ObjectName, kind: ListingApi, amendments: set[str]
 ) -> set[str]:
     """Return the metadata update records that belong, or might belong, to an object in one listing of the bucket."""
     by_key_prefix: defaultdict[str, set[str]] = defaultdict(set)
@@ -71,35 +76,35 @@ async def _find_metadata_updates_in_use(
     try:
         async with aclosing(_list_objects(store, scope, kind)) as objects:
             async for listed in objects:
-                undecided = by_key_prefix.get(build_metadata_update_path_prefix(listed), set()) - owned
+                undecided = by_key_prefix.get(build_prefix_for_metadata_updates(listed), set()) - owned
                 if undecided:
                     inspected += 1
                     if scope.key and inspected > _MAX_VERSIONS_PER_REQUEST:
                         raise _Inconclusive
-                    owned |= await _select_metadata_updates_of_object(store, listed, undecided)
+                    owned |= await _filter_updates_by_object(store, listed, undecided)
                 if len(owned) == len(amendments):
                     break
     except StoreError as error:
-        if error.status == HTTPStatus.NOT_IMPLEMENTED and kind is VERSION_LISTING:  # a store without versions
-            return await _find_metadata_updates_in_use(store, scope, OBJECT_LISTING, amendments)
+        if error.status == HTTPStatus.NOT_IMPLEMENTED and kind is LIST_OBJECT_VERSIONS_API:  # a store without versions
+            return await _find_metadata_updates_in_use(store, scope, LIST_OBJECTS_API, amendments)
         raise
     return owned
 
 
-async def _select_metadata_updates_of_object(store: ObjectStore, listed: ObjectName, amendments: set[str]) -> set[str]:
+async def _filter_updates_by_object(store: ObjectStore, listed: ObjectName, amendments: set[str]) -> set[str]:
     """Return the metadata update record that belongs to a listed object, from among the candidates.
 
     If the object's encryption header cannot be read, any of them might belong to it, so all are returned.
     """
-    response = await store.send("HEAD", build_object_path(listed), build_version_query(listed))
+    response = await store.send("HEAD", build_object_path(listed), build_query_string_for_object(listed))
     response.close()
     metadata = response.headers.get(ENVELOPE_HEADER)
     if response.status != HTTPStatus.OK or not metadata:
         return amendments
-    return amendments & {build_metadata_update_path(listed, metadata)}
+    return amendments & {build_path_for_metadata_update(listed, metadata)}
 
 
-async def _list_objects(store: ObjectStore, scope: ObjectName, kind: ListingKind) -> AsyncGenerator[ObjectName, None]:
+async def _list_objects(store: ObjectStore, scope: ObjectName, kind: ListingApi) -> AsyncGenerator[ObjectName, None]:
     """Yield a bucket's objects or object versions, depending on ``kind``, without delete markers.
 
     If ``scope`` has an object key, only the entries with that key are yielded.

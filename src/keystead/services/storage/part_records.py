@@ -8,7 +8,7 @@ import msgspec
 
 from keystead.core.ports import Randomness
 from keystead.errors import FormatError, ServiceError
-from keystead.primitives.labels import Label
+from keystead.primitives.labels import DomainSeparationLabel
 from keystead.primitives.sealing import NONCE_BYTES, seal, unseal
 from keystead.primitives.secret import Secret
 from keystead.services.storage.checksums import encode_checksum, matches_object_checksum
@@ -37,14 +37,22 @@ class PartChecksumStore:
 
     async def save(self, name: str, key: Secret, checksums: Mapping[str, bytes]) -> None:
         """Store the checksums of a part by algorithm. ``name`` must be unique to this upload attempt of the part."""
-        nonce = self._randomness.token(NONCE_BYTES)
+        nonce = self._randomness.generate_bytes(NONCE_BYTES)
         content = msgspec.msgpack.encode(checksums)
-        await self._store.put(name, nonce + seal(key.view, Label.OBJECT_CHECKSUMS, nonce, content, name.encode()))
+        await self._store.put(
+            name, nonce + seal(key.view, DomainSeparationLabel.OBJECT_CHECKSUMS, nonce, content, name.encode())
+        )
 
     async def _read(self, name: str, key: Secret) -> Mapping[str, bytes]:
         """Return the checksums of a part; raises SealError, FormatError."""
         content, _ = await self._store.get(name)
-        plain = unseal(key.view, Label.OBJECT_CHECKSUMS, content[:NONCE_BYTES], content[NONCE_BYTES:], name.encode())
+        plain = unseal(
+            key.view,
+            DomainSeparationLabel.OBJECT_CHECKSUMS,
+            content[:NONCE_BYTES],
+            content[NONCE_BYTES:],
+            name.encode(),
+        )
         try:
             return _checksums_decoder.decode(plain)
         except msgspec.MsgspecError:

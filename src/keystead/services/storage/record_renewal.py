@@ -5,7 +5,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from typing import Final, TypeAlias
 
 from keystead.core.objects.requests import SYSTEM_BUCKET
-from keystead.core.protocols.authentication import MAX_BUCKET_RECORDS_PER_RESEAL_REQUEST, ResealBucketRecordsResponse
+from keystead.core.protocols.authentication import MAX_BUCKETS_PER_REENCRYPTION, ResealBucketRecordsResponse
 from keystead.errors import PeerUnavailable, ServiceError
 from keystead.services.storage.bucket_records import BUCKET_RECORDS_PREFIX, BucketRecordStore
 from keystead.services.storage.object_store import ObjectStore
@@ -61,8 +61,8 @@ class BucketRecordReencryptor:
                 entry.findtext("{*}Key", "").removeprefix(BUCKET_RECORDS_PREFIX)
                 for entry in page.iterfind("{*}Contents")
             ]
-            for start in range(0, len(names), MAX_BUCKET_RECORDS_PER_RESEAL_REQUEST):
-                are_renewed &= await self._reencrypt_batch(names[start : start + MAX_BUCKET_RECORDS_PER_RESEAL_REQUEST])
+            for start in range(0, len(names), MAX_BUCKETS_PER_REENCRYPTION):
+                are_renewed &= await self._reencrypt_batch(names[start : start + MAX_BUCKETS_PER_REENCRYPTION])
         return are_renewed
 
     async def _reencrypt_batch(self, names: Sequence[str]) -> bool:

@@ -11,21 +11,25 @@ from aiohttp import ClientResponse
 
 from keystead.errors import ServiceError
 from keystead.services.storage.object_store import ObjectStore, quote_name, require_success
-from keystead.services.storage.store_products import StoreProduct
+from keystead.services.storage.store_products import ObjectStoreSoftware
 from keystead.services.storage.versions import DELETE_MARKER_HEADER, NULL_VERSION, VERSION_HEADER
 
 
-def is_ceph_deletion_leftover(store: ObjectStore, response: ClientResponse) -> bool:
+def is_empty_object_left_by_ceph(store: ObjectStore, response: ClientResponse) -> bool:
     """Whether a HeadObject or GetObject response describes the empty object that Ceph leaves after a deletion."""
-    return store.product is StoreProduct.CEPH and response.status == HTTPStatus.OK and "ETag" not in response.headers
+    return (
+        store.product is ObjectStoreSoftware.CEPH
+        and response.status == HTTPStatus.OK
+        and "ETag" not in response.headers
+    )
 
 
-async def remove_ceph_deletion_leftover(store: ObjectStore, path: str) -> None:
+async def remove_empty_object_left_by_ceph(store: ObjectStore, path: str) -> None:
     """Remove the empty object that Ceph can leave after deleting the version with the ID ``null``.
 
     Adding a delete marker and deleting it again makes Ceph finish the deletion.
     """
-    if await _has_ceph_deletion_leftover(store, path):
+    if await _has_empty_object_left_by_ceph(store, path):
         response, body = await store.read("DELETE", path)
         require_success(response, body)
         if DELETE_MARKER_HEADER in response.headers:
@@ -33,19 +37,19 @@ async def remove_ceph_deletion_leftover(store: ObjectStore, path: str) -> None:
             require_success(*await store.read("DELETE", path, f"versionId={quote_name(marker)}"))
 
 
-async def require_write_not_lost(store: ObjectStore, path: str, version_id: str) -> None:
+async def raise_if_ceph_lost_upload(store: ObjectStore, path: str, version_id: str) -> None:
     """Raise ServiceError ServiceUnavailable if Ceph has deleted the content of a version that was just written."""
-    if version_id in ("", NULL_VERSION) and await _has_ceph_deletion_leftover(store, path):
+    if version_id in ("", NULL_VERSION) and await _has_empty_object_left_by_ceph(store, path):
         raise ServiceError(
             "ServiceUnavailable",
             "The object store (Ceph) applied an earlier deletion of the object to this upload. Upload it again.",
         )
 
 
-async def _has_ceph_deletion_leftover(store: ObjectStore, path: str) -> bool:
-    if store.product is not StoreProduct.CEPH:
+async def _has_empty_object_left_by_ceph(store: ObjectStore, path: str) -> bool:
+    if store.product is not ObjectStoreSoftware.CEPH:
         return False
     response, body = await store.read("HEAD", path)
     if response.status != HTTPStatus.NOT_FOUND:
         require_success(response, body)
-    return is_ceph_deletion_leftover(store, response)
+    return is_empty_object_left_by_ceph(store, response)

@@ -51,7 +51,7 @@ _FORWARDED_HEADERS: Final = frozenset(
 _USER_METADATA_PREFIX: Final = "x-amz-meta-"
 _SINGLE_PART_ETAG_SUFFIX: Final = "-0"
 _ETAG_SUFFIX_PATTERN: Final = re.compile(rf'{_SINGLE_PART_ETAG_SUFFIX}(?=["\s,]|$)')
-_ETAG_HEADER_SUFFIXES: Final = ("if-match", "if-none-match", "if-range")
+_CONDITIONAL_HEADER_NAME_ENDINGS: Final = ("if-match", "if-none-match", "if-range")
 """Suffixes of the names of request headers that contain ETags."""
 _STATUS_BY_ERROR_CODE: Final[Mapping[str, int]] = {
     "AccessControlListNotSupported": HTTPStatus.BAD_REQUEST,
@@ -104,7 +104,7 @@ _NOT_MODIFIED_HEADERS: Final = ("Cache-Control", "ETag", "Expires", "Last-Modifi
 """Headers of a 304 response, with which the client refreshes its cached copy (RFC 9110, 15.4.5)."""
 
 
-def to_client_etag(etag: str) -> str:
+def convert_etag_for_client(etag: str) -> str:
     """Convert an ETag of the object store to the quoted ETag that clients see.
 
     The ETag of a single-part object is the MD5 of its ciphertext. Clients would compare it with the MD5 of the
@@ -119,15 +119,15 @@ def to_xml_timestamp(header: str) -> str:
     return parsedate_to_datetime(header).strftime("%Y-%m-%dT%H:%M:%S.000Z")
 
 
-def to_store_etags(name: str, value: str) -> str:
+def convert_etags_for_object_store(name: str, value: str) -> str:
     """Convert the client ETags in a conditional header to the object store's; leave other headers unchanged."""
-    return _ETAG_SUFFIX_PATTERN.sub("", value) if name.endswith(_ETAG_HEADER_SUFFIXES) else value
+    return _ETAG_SUFFIX_PATTERN.sub("", value) if name.endswith(_CONDITIONAL_HEADER_NAME_ENDINGS) else value
 
 
 def extract_object_headers(response: ClientResponse | StoreError) -> CIMultiDict[str]:
     """Return the response headers of the object store that are passed on to clients."""
     return CIMultiDict(
-        (name, to_client_etag(value) if lowered == "etag" else value)
+        (name, convert_etag_for_client(value) if lowered == "etag" else value)
         for name, value in response.headers.items()
         if (lowered := name.lower()) in _FORWARDED_HEADERS
         or (lowered.startswith(_USER_METADATA_PREFIX) and lowered != ENVELOPE_HEADER)

@@ -14,7 +14,7 @@ from collections.abc import AsyncIterator, Collection
 from contextlib import asynccontextmanager
 
 
-class RunningWrite:
+class InFlightWrite:
     """A request that writes or deletes objects."""
 
     def __init__(self, paths: Collection[str], *, is_conditional_upload: bool) -> None:
@@ -27,19 +27,19 @@ class RunningWrite:
         self.ended = asyncio.Event()
 
 
-class RunningWrites:
+class InFlightWriteTracker:
     """The running writes and deletions of all objects. Owned by one event loop."""
 
     def __init__(self) -> None:
-        self._by_path: dict[str, list[RunningWrite]] = {}
+        self._by_path: dict[str, list[InFlightWrite]] = {}
 
     @asynccontextmanager
-    async def track(self, paths: Collection[str], *, is_conditional_upload: bool) -> AsyncIterator[RunningWrite]:
+    async def track(self, paths: Collection[str], *, is_conditional_upload: bool) -> AsyncIterator[InFlightWrite]:
         """Register a write or deletion of these objects as running, for the duration of the context.
 
         First waits until no other request is committing a change to any of them.
         """
-        write = RunningWrite(paths, is_conditional_upload=is_conditional_upload)
+        write = InFlightWrite(paths, is_conditional_upload=is_conditional_upload)
         await self._wait_for_commits(write)
         for path, other in self._find_conflicts(write):
             write.overlapped_paths.add(path)
@@ -55,16 +55,16 @@ class RunningWrites:
                 if not self._by_path[path]:
                     del self._by_path[path]
 
-    async def begin_commit(self, write: RunningWrite) -> None:
+    async def begin_commit(self, write: InFlightWrite) -> None:
         """Give a write exclusive access to its objects until it ends, waiting for any other write that has it."""
         await self._wait_for_commits(write)
         write.is_committing = True
 
-    async def _wait_for_commits(self, write: RunningWrite) -> None:
+    async def _wait_for_commits(self, write: InFlightWrite) -> None:
         while committing := [other for _, other in self._find_conflicts(write) if other.is_committing]:
             await committing[0].ended.wait()
 
-    def _find_conflicts(self, write: RunningWrite) -> list[tuple[str, RunningWrite]]:
+    def _find_conflicts(self, write: InFlightWrite) -> list[tuple[str, InFlightWrite]]:
         # The store decides between conditional uploads itself, and gives the loser the usual PreconditionFailed.
         return [
             (path, other)

@@ -9,7 +9,7 @@ _CEPH_REQUEST_ID_PATTERN: Final = re.compile(r"tx[0-9a-f]{21}-[0-9a-f]{10}-.+")
 """OpenStack Swift's request IDs begin the same way, but have no zone suffix."""
 
 
-class StoreProduct(Enum):
+class ObjectStoreSoftware(Enum):
     """The software of an object store."""
 
     SEAWEEDFS = "SeaweedFS"
@@ -18,11 +18,11 @@ class StoreProduct(Enum):
     """Expected to behave like Amazon S3."""
 
 
-def detect_object_store_product(headers: Mapping[str, str]) -> StoreProduct:
+def detect_object_store_product(headers: Mapping[str, str]) -> ObjectStoreSoftware:
     """Return the product that sent a response with these headers."""
     if headers.get("Server", "").startswith("SeaweedFS"):
-        return StoreProduct.SEAWEEDFS
+        return ObjectStoreSoftware.SEAWEEDFS
     # Ceph 16 sends no Server header.
     if _CEPH_REQUEST_ID_PATTERN.fullmatch(headers.get("x-amz-request-id", "")):
-        return StoreProduct.CEPH
-    return StoreProduct.OTHER
+        return ObjectStoreSoftware.CEPH
+    return ObjectStoreSoftware.OTHER

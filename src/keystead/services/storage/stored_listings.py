@@ -9,14 +9,14 @@ from xml.etree.ElementTree import Element
 import msgspec
 
 from keystead.core.objects.documents import get_local_name, parse_document
-from keystead.services.storage.name_resolution import ListedNameResolver
+from keystead.services.storage.name_resolution import GarbledObjectNameResolver
 from keystead.services.storage.object_store import (
     ObjectStore,
     build_store_unavailable_error,
     quote_name,
     require_success,
 )
-from keystead.services.storage.store_products import StoreProduct
+from keystead.services.storage.store_products import ObjectStoreSoftware
 
 MAX_PAGE_SIZE: Final = 1_000
 _VERSIONS_DIRECTORY_SUFFIX: Final = ".versions"
@@ -40,7 +40,7 @@ async def list_pages(store: ObjectStore, bucket: str, query: str) -> AsyncIterat
         token = f"&continuation-token={quote_name(page.findtext('{*}NextContinuationToken', ''))}"
 
 
-class ListingKind(msgspec.Struct, frozen=True, gc=False):
+class ListingApi(msgspec.Struct, frozen=True, gc=False):
     """A kind of listing, with Amazon S3's names for its parameters and XML elements."""
 
     root_element: str
@@ -59,10 +59,10 @@ _URL_ENCODING_QUERY: Final = "encoding-type=url"
 
 SeaweedFS ignores it for versions. For uploads it claims to have encoded the names, but has not.
 """
-OBJECT_LISTING: Final = ListingKind(
+LIST_OBJECTS_API: Final = ListingApi(
     "ListBucketResult", f"list-type=2&{_URL_ENCODING_QUERY}", ("Contents",), "max-keys", "start-after"
 )
-VERSION_LISTING: Final = ListingKind(
+LIST_OBJECT_VERSIONS_API: Final = ListingApi(
     "ListVersionsResult",
     f"versions&{_URL_ENCODING_QUERY}",
     ("Version", "DeleteMarker"),
@@ -70,7 +70,7 @@ VERSION_LISTING: Final = ListingKind(
     "key-marker",
     "version-id-marker",
 )
-UPLOAD_LISTING: Final = ListingKind(
+LIST_MULTIPART_UPLOADS_API: Final = ListingApi(
     "ListMultipartUploadsResult", "uploads", ("Upload",), "max-uploads", "key-marker", "upload-id-marker"
 )
 
@@ -78,11 +78,11 @@ UPLOAD_LISTING: Final = ListingKind(
 class ObjectStoreListing:
     """One paginated listing of a bucket in the object store. Names are in their encoded form."""
 
-    def __init__(self, store: ObjectStore, bucket: str, kind: ListingKind) -> None:
+    def __init__(self, store: ObjectStore, bucket: str, kind: ListingApi) -> None:
         self._store = store
         self._bucket = bucket
         self._kind = kind
-        self.name_resolver = ListedNameResolver()
+        self.name_resolver = GarbledObjectNameResolver()
         self.has_more = True
         """Whether entries follow the page that was read last."""
 
@@ -93,7 +93,7 @@ class ObjectStoreListing:
         store fails, or if it claims to have more entries but returns none.
         """
         start = name, identifier
-        if identifier == "null" and self._store.product is StoreProduct.CEPH:
+        if identifier == "null" and self._store.product is ObjectStoreSoftware.CEPH:
             # Ceph can take this marker for the end of the key, and would skip the key's older versions.
             for entry in await self._list_versions_older_than_null_version(name) if name.startswith(prefix) else ():
                 yield name, entry
@@ -141,10 +141,10 @@ class ObjectStoreListing:
             while deferred_names and listed.startswith(deferred_names[0]):
                 shorter = deferred_names.pop(0)
                 found = self._select_entries(await self._fetch_page(shorter + _VERSIONS_DIRECTORY_SUFFIX))
-                fetched.update(map(_identify_entry, found))
+                fetched.update(map(_get_unique_fields_of_version, found))
                 for item in _select_versions_after(found, identifier) if shorter == name else found:
                     yield shorter, item
-            if not fetched or _identify_entry(entry) not in fetched:
+            if not fetched or _get_unique_fields_of_version(entry) not in fetched:
                 yield listed, entry
 
     async def _list_versions_older_than_null_version(self, name: str) -> list[Element]:
@@ -173,7 +173,9 @@ class ObjectStoreListing:
 
         The page starts after the object ``name`` and its version ID ``identifier``.
         """
-        return _identify_entry(entry) in map(_identify_entry, await self._fetch_page(prefix, name, identifier))
+        return _get_unique_fields_of_version(entry) in map(
+            _get_unique_fields_of_version, await self._fetch_page(prefix, name, identifier)
+        )
 
     async def _has_upload(self, upload: str, prefix: str) -> bool:
         return upload in [entry.findtext("{*}UploadId") async for entry in self._list_upload_entries(prefix)]
@@ -191,7 +193,9 @@ class ObjectStoreListing:
         """Return the object store's page that begins after a name and a version ID or upload ID."""
         kind = self._kind
         query = f"{kind.query}&{kind.page_size_parameter}={MAX_PAGE_SIZE}&prefix={quote_name(prefix)}"
-        if kind is UPLOAD_LISTING or name >= prefix:  # SeaweedFS finds no versions after a marker below the prefix
+        if (
+            kind is LIST_MULTIPART_UPLOADS_API or name >= prefix
+        ):  # SeaweedFS finds no versions after a marker below the prefix
             query += f"&{kind.marker_parameter}={quote_name(name)}" if name else ""
             query += f"&{kind.id_marker_parameter}={quote_name(identifier)}" if identifier else ""
         response, body = await self._store.read("GET", self._bucket, query)
@@ -227,6 +231,6 @@ def _select_versions_after(versions: list[Element], identifier: str) -> list[Ele
     return [] if identifier == "null" else versions  # null is outside the directory, and listed last
 
 
-def _identify_entry(entry: Element) -> tuple[str | None, ...]:
+def _get_unique_fields_of_version(entry: Element) -> tuple[str | None, ...]:
     """Return the fields that distinguish an entry from others with the same listed name."""
     return tuple(entry.findtext(f"{{*}}{member}") for member in ("Key", "VersionId", "ETag", "LastModified"))

@@ -19,7 +19,7 @@ from keystead.core.objects.data_keys import (
     decode_envelope,
     parse_tagging_document,
 )
-from keystead.core.objects.descriptions import list_empty_metadata_headers, select_persistent_headers
+from keystead.core.objects.descriptions import list_metadata_names_with_empty_value, select_persistent_headers
 from keystead.core.objects.headers import COPY_SOURCE_HEADER
 from keystead.core.objects.key_encoding import encode_object_key
 from keystead.core.objects.requests import ObjectName
@@ -37,9 +37,9 @@ from keystead.services.storage.object_store import (
     read_body,
     require_success,
 )
-from keystead.services.storage.remnants import is_ceph_deletion_leftover
+from keystead.services.storage.remnants import is_empty_object_left_by_ceph
 from keystead.services.storage.responses import build_damaged_object_error, extract_object_headers
-from keystead.services.storage.store_products import StoreProduct
+from keystead.services.storage.store_products import ObjectStoreSoftware
 from keystead.services.storage.versions import build_invalid_version_error
 
 T = TypeVar("T")
@@ -128,7 +128,7 @@ class ObjectReader:
         return await retry_on_conflict(lambda: self._find(name, conditions, method))
 
     async def _find(self, name: ObjectName, conditions: Mapping[str, str], method: str) -> StoredObject:
-        response = await self._open(name, conditions, method)
+        response = await self._send_get_or_head_request(name, conditions, method)
         try:
             return await self._build_stored_object(name, response)
         except FormatError:
@@ -138,18 +138,22 @@ class ObjectReader:
             response.close()
             raise
 
-    async def _open(self, name: ObjectName, conditions: Mapping[str, str], method: str) -> aiohttp.ClientResponse:
+    async def _send_get_or_head_request(
+        self, name: ObjectName, conditions: Mapping[str, str], method: str
+    ) -> aiohttp.ClientResponse:
         """Request an object from the object store, and return the response with its body unread.
 
         Raises StoreError if the object does not exist or does not meet the conditions, and ServiceError for other
         failures.
         """
         for _ in range(_MAX_CONFLICT_ATTEMPTS):
-            response = await self._store.send(method, build_object_path(name), build_version_query(name), conditions)
+            response = await self._store.send(
+                method, build_object_path(name), build_query_string_for_object(name), conditions
+            )
             if response.status != HTTPStatus.OK:
                 require_success(response, await read_body(response))
                 raise build_damaged_object_error()
-            if not is_ceph_deletion_leftover(self._store, response):
+            if not is_empty_object_left_by_ceph(self._store, response):
                 return response
             # Look again, because an older version may be about to take the place of the deleted one.
             response.close()
@@ -161,7 +165,7 @@ class ObjectReader:
         Raises FormatError if the object is not in Keystead's encrypted format.
         """
         is_version_ignored = name.version not in ("", "null") and _VERSION_ID_HEADER not in response.headers
-        if is_version_ignored and self._store.product is StoreProduct.SEAWEEDFS:  # in a bucket without versions
+        if is_version_ignored and self._store.product is ObjectStoreSoftware.SEAWEEDFS:  # in a bucket without versions
             raise build_invalid_version_error()
         stored_size, text = int(response.headers.get("Content-Length", "0")), response.headers.get(ENVELOPE_HEADER, "")
         size, original = layout.compute_plaintext_size(stored_size), decode_envelope(text)
@@ -193,7 +197,7 @@ class ObjectReader:
         if version != "null":  # a version with an ID is never replaced
             name = ObjectName(name.bucket, name.key, version)
         tagging_response, tagging = await self._store.read(
-            "GET", build_object_path(name), build_version_query(name, "tagging")
+            "GET", build_object_path(name), build_query_string_for_object(name, "tagging")
         )
         if tagging_response.status == HTTPStatus.NOT_FOUND:
             raise Replaced
@@ -207,7 +211,7 @@ class ObjectReader:
 
         Otherwise, raises the exception ``Replaced``.
         """
-        current = await self._store.send("HEAD", build_object_path(name), build_version_query(name))
+        current = await self._store.send("HEAD", build_object_path(name), build_query_string_for_object(name))
         current.close()
         if current.status >= HTTPStatus.INTERNAL_SERVER_ERROR:
             raise build_store_unavailable_error()
@@ -277,7 +281,7 @@ class ObjectReader:
         if stored_object.name.version in ("", "null"):
             headers["if-match"] = stored_object.etag
         response = await self._store.send(
-            "GET", build_object_path(stored_object.name), build_version_query(stored_object.name), headers
+            "GET", build_object_path(stored_object.name), build_query_string_for_object(stored_object.name), headers
         )
         if response.status != HTTPStatus.PARTIAL_CONTENT:
             body = await read_body(response)
@@ -299,7 +303,7 @@ class ObjectReader:
             return await read_body(response)
 
 
-class ClientObjectReader(ObjectReader):
+class RequestAwareObjectReader(ObjectReader):
     """Finds objects on behalf of clients, and builds the encryption headers of new ones. Owned by one event loop."""
 
     def __init__(
@@ -316,7 +320,7 @@ class ClientObjectReader(ObjectReader):
         if not await self._amendments.is_enabled():
             return EnvelopeMetadata(data_key)
         seal = streams.authenticate_metadata_headers(described, key.view, self._randomness)
-        return EnvelopeMetadata(data_key, seal, list_empty_metadata_headers(described))
+        return EnvelopeMetadata(data_key, seal, list_metadata_names_with_empty_value(described))
 
     async def find_for_request(
         self, received: ReceivedRequest, name: ObjectName, conditions: Mapping[str, str], method: str = "HEAD"
@@ -328,7 +332,7 @@ class ClientObjectReader(ObjectReader):
             await self._key_provider.authorize_request(received)
             raise
 
-    async def find_source(
+    async def find_copy_source(
         self, received: ReceivedRequest, extra_conditions: Mapping[str, str] | None = None
     ) -> StoredObject:
         """Return the source of a copy, if it meets the request's conditions and any extra ones.
@@ -361,7 +365,7 @@ def build_object_path(name: ObjectName) -> str:
     return f"{name.bucket}/{encode_object_key(name.key)}"
 
 
-def build_version_query(name: ObjectName, subresource: str = "") -> str:
+def build_query_string_for_object(name: ObjectName, subresource: str = "") -> str:
     """Return the query for a subresource of an object or of a version."""
     version = f"versionId={quote_name(name.version)}" if name.version else ""
     return "&".join(part for part in (subresource, version) if part)

@@ -19,7 +19,7 @@ from keystead.core.objects.layout import (
 )
 from keystead.core.ports import Randomness
 from keystead.errors import FormatError, SealError, ServiceError
-from keystead.primitives.labels import Label
+from keystead.primitives.labels import DomainSeparationLabel
 from keystead.primitives.sealing import NONCE_BYTES, seal, unseal
 from keystead.primitives.secret import Buffer, RandomSource
 from keystead.primitives.segment_cipher import SegmentCipher, generate_stream_header
@@ -33,7 +33,7 @@ class ByteReader(Protocol):
 
 
 async def encrypt_stream(
-    body: AsyncIterable[bytes], part: Part, label: Label, key: Buffer, randomness: RandomSource
+    body: AsyncIterable[bytes], part: Part, label: DomainSeparationLabel, key: Buffer, randomness: RandomSource
 ) -> AsyncIterator[bytes]:
     """Yield the encrypted stream of a part whose size is known.
 
@@ -61,7 +61,7 @@ async def encrypt_stream(
 
 
 async def decrypt_stream(
-    content: ByteReader, plan: ReadPlan, label: Label, key: Buffer, header: bytes
+    content: ByteReader, plan: ReadPlan, label: DomainSeparationLabel, key: Buffer, header: bytes
 ) -> AsyncIterator[bytes]:
     """Decrypt a byte range of an object, and yield the plaintext.
 
@@ -93,27 +93,29 @@ async def _read_exactly(content: ByteReader, size: int) -> bytes:
         raise FormatError("the download from the object store was interrupted") from None
 
 
-def _build_part_label(label: Label, part: Part) -> bytes:
+def _build_part_label(label: DomainSeparationLabel, part: Part) -> bytes:
     return label + part.number.to_bytes(2, "big")
 
 
 def seal_manifest(content: bytes, key: Buffer, randomness: RandomSource) -> bytes:
     """Encrypt the manifest, which lists the parts of a multipart object."""
     header = generate_stream_header(randomness)
-    return header + SegmentCipher(key, header, Label.OBJECT_MANIFEST).encrypt(0, content, last=True)
+    return header + SegmentCipher(key, header, DomainSeparationLabel.OBJECT_MANIFEST).encrypt(0, content, last=True)
 
 
 def open_manifest(sealed: bytes, key: Buffer) -> bytes:
     """Decrypt the manifest of a multipart object's parts; raises SealError or FormatError."""
-    return SegmentCipher(key, sealed[:STREAM_HEADER_BYTES], Label.OBJECT_MANIFEST).decrypt(
+    return SegmentCipher(key, sealed[:STREAM_HEADER_BYTES], DomainSeparationLabel.OBJECT_MANIFEST).decrypt(
         0, sealed[STREAM_HEADER_BYTES:], last=True
     )
 
 
 def authenticate_metadata_headers(headers: Mapping[str, str], key: Buffer, randomness: Randomness) -> bytes:
     """Return the authentication tag, with its nonce, over an object's content headers and user metadata."""
-    nonce = randomness.token(NONCE_BYTES)
-    return nonce + seal(key, Label.OBJECT_DESCRIPTION, nonce, b"", encode_authenticated_headers(headers))
+    nonce = randomness.generate_bytes(NONCE_BYTES)
+    return nonce + seal(
+        key, DomainSeparationLabel.OBJECT_DESCRIPTION, nonce, b"", encode_authenticated_headers(headers)
+    )
 
 
 def verify_metadata_headers(headers: Mapping[str, str], sealed: bytes, key: Buffer) -> None:
@@ -122,4 +124,4 @@ def verify_metadata_headers(headers: Mapping[str, str], sealed: bytes, key: Buff
     ``sealed`` is the result of ``authenticate_metadata_headers``.
     """
     nonce, content = sealed[:NONCE_BYTES], sealed[NONCE_BYTES:]
-    unseal(key, Label.OBJECT_DESCRIPTION, nonce, content, encode_authenticated_headers(headers))
+    unseal(key, DomainSeparationLabel.OBJECT_DESCRIPTION, nonce, content, encode_authenticated_headers(headers))

@@ -7,14 +7,14 @@ from keystead.core.objects.lifecycle import find_expiration_rule_ids
 from keystead.errors import ServiceError
 from keystead.services.storage.lifecycle_tags import read_lifecycle_rules
 from keystead.services.storage.object_store import ObjectStore
-from keystead.services.storage.store_products import StoreProduct
+from keystead.services.storage.store_products import ObjectStoreSoftware
 from keystead.services.storage.versions import read_versioning
 
 
-async def check_new_lifecycle_rules(store: ObjectStore, bucket: str, rules: bytes) -> None:
+async def check_rules_against_versioning_state(store: ObjectStore, bucket: str, rules: bytes) -> None:
     """Raise ServiceError NotImplemented if the store could not apply these lifecycle rules to the bucket."""
-    if store.product is StoreProduct.CEPH and await read_versioning(store, bucket) == "Suspended":
-        _reject_expiration(rules)
+    if store.product is ObjectStoreSoftware.CEPH and await read_versioning(store, bucket) == "Suspended":
+        _reject_rules_that_expire_objects(rules)
 
 
 async def check_versioning_suspension(store: ObjectStore, bucket: str) -> None:
@@ -22,11 +22,11 @@ async def check_versioning_suspension(store: ObjectStore, bucket: str) -> None:
 
     Ceph cannot expire objects while versioning is suspended.
     """
-    if store.product is StoreProduct.CEPH:
-        _reject_expiration(await read_lifecycle_rules(store, bucket))
+    if store.product is ObjectStoreSoftware.CEPH:
+        _reject_rules_that_expire_objects(await read_lifecycle_rules(store, bucket))
 
 
-def _reject_expiration(rules: bytes) -> None:
+def _reject_rules_that_expire_objects(rules: bytes) -> None:
     if rule_ids := find_expiration_rule_ids(rules):
         raise ServiceError(
             "NotImplemented",

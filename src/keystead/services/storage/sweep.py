@@ -29,7 +29,7 @@ MAX_RECORDS_PER_SWEEP: Final = 100_000
 """Applies to each kind of record, and bounds memory and load. The next sweep continues where this one stopped."""
 
 
-class OrphanRecordSweeper:
+class LeftoverMetadataCleaner:
     """Deletes orphaned records from the bucket in which the service keeps its own data. Owned by one event loop."""
 
     def __init__(self, store: ObjectStore, clock: Clock) -> None:

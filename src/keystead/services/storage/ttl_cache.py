@@ -26,7 +26,7 @@ class TtlCache:
         """Return an object's content, or empty bytes if the object does not exist. Cached for half a second."""
         return await self._fetch_cached(name, self._get_content)
 
-    async def has_objects(self, path_prefix: str) -> bool:
+    async def prefix_has_objects(self, path_prefix: str) -> bool:
         """Whether the object store has any object under ``BUCKET/PREFIX/``. The answer is cached for half a second."""
         return bool(await self._fetch_cached(path_prefix, self._get_first_key))
 

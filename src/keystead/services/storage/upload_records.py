@@ -7,7 +7,7 @@ from keystead.core.objects.requests import SYSTEM_BUCKET
 from keystead.primitives.digest import sha256
 from keystead.services.storage.object_store import ObjectStore, build_store_unavailable_error, quote_name
 from keystead.services.storage.part_records import gather_in_batches
-from keystead.services.storage.stored_listings import UPLOAD_LISTING, ObjectStoreListing, list_pages
+from keystead.services.storage.stored_listings import LIST_MULTIPART_UPLOADS_API, ObjectStoreListing, list_pages
 
 UPLOADS_PREFIX: Final = "uploads/"
 """The prefix of upload records in the service's own bucket.
@@ -16,7 +16,7 @@ It is followed by the upload's digest and, for records of parts, a hyphen and a 
 """
 
 
-def hash_upload(stored_path: str, upload_id: str) -> str:
+def hash_upload_path_and_id(stored_path: str, upload_id: str) -> str:
     """Return a hash of a multipart upload's path and ID, which the service uses to name its records of that upload.
 
     ``stored_path`` is ``BUCKET/STORED_NAME``. It is included so that someone who knows only the upload ID cannot reach
@@ -27,12 +27,12 @@ def hash_upload(stored_path: str, upload_id: str) -> str:
 
 async def list_upload_digests(store: ObjectStore, bucket: str) -> set[str]:
     """Return the hash of the path and ID of each unfinished multipart upload in a bucket; raises ServiceError."""
-    listing = ObjectStoreListing(store, bucket, UPLOAD_LISTING)
+    listing = ObjectStoreListing(store, bucket, LIST_MULTIPART_UPLOADS_API)
     digests = {
-        hash_upload(f"{bucket}/{name}", entry.findtext("{*}UploadId", ""))
+        hash_upload_path_and_id(f"{bucket}/{name}", entry.findtext("{*}UploadId", ""))
         async for name, entry in listing.list_uploads("")
     }
-    if listing.name_resolver.is_near_query_limit:  # some names with control characters may not have been resolved
+    if listing.name_resolver.is_running_out_of_lookups:  # some names with control characters may not have been resolved
         raise build_store_unavailable_error()
     return digests
 

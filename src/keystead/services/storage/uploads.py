@@ -43,9 +43,9 @@ from keystead.services.storage.responses import (
     extract_object_headers,
     to_xml_timestamp,
 )
-from keystead.services.storage.stored_objects import ClientObjectReader, build_object_path, retry_on_conflict
+from keystead.services.storage.stored_objects import RequestAwareObjectReader, build_object_path, retry_on_conflict
 from keystead.services.storage.transfers import TransferLimiter
-from keystead.services.storage.upload_records import UPLOADS_PREFIX, delete_upload_records, hash_upload
+from keystead.services.storage.upload_records import UPLOADS_PREFIX, delete_upload_records, hash_upload_path_and_id
 from keystead.services.storage.writes import (
     begin_exclusive_commit,
     check_new_upload,
@@ -80,7 +80,7 @@ class MultipartUploadHandler:
         self,
         store: ObjectStore,
         key_provider: DataKeyProvider,
-        reader: ClientObjectReader,
+        reader: RequestAwareObjectReader,
         transfers: TransferLimiter,
         randomness: Randomness,
     ) -> None:
@@ -105,7 +105,7 @@ class MultipartUploadHandler:
         response, response_body = await self._store.read("POST", build_object_path(target), "uploads", headers)
         require_success(response, response_body)
         upload = parse_document(response_body).findtext("{*}UploadId") or ""
-        await self._store.put(_build_envelope_record_path(target, upload), envelope.encode().encode())
+        await self._store.put(_build_path_for_upload_data_key(target, upload), envelope.encode().encode())
         result = encode_document(
             "InitiateMultipartUploadResult", {"Bucket": target.bucket, "Key": target.key, "UploadId": upload}
         )
@@ -133,7 +133,7 @@ class MultipartUploadHandler:
     async def _copy_part(self, received: ReceivedRequest) -> Response:
         number = _require_part_number(received)
         envelope = await self._read_envelope(received.parsed.target, _require_upload_id(received))
-        found = await self._reader.find_source(received)
+        found = await self._reader.find_copy_source(received)
         requested_range = received.parsed.headers.get("x-amz-copy-source-range")
         start, end = (0, found.size) if requested_range is None else parse_copy_range(requested_range, found.size)
         source_key, key = await self._key_provider.decrypt_data_keys(received, found.data_keys, (envelope.data_key,))
@@ -199,7 +199,7 @@ class MultipartUploadHandler:
             with key:
                 object_etag, store_headers = await self._complete_in_store(received, envelope, listed, checksums, key)
         except ServiceError:
-            object_etag, store_headers = await self._find_completed_etag(target, envelope), {}
+            object_etag, store_headers = await self._find_etag_of_completed_upload(target, envelope), {}
             if not object_etag:
                 raise
         await self._store.put(_build_completion_record_path(target, upload), object_etag.encode())
@@ -208,7 +208,7 @@ class MultipartUploadHandler:
             http, target, object_etag, {**store_headers, **build_encryption_headers(envelope.data_key.key_arn)}
         )
 
-    async def _find_completed_etag(self, target: ObjectName, envelope: EnvelopeMetadata) -> str:
+    async def _find_etag_of_completed_upload(self, target: ObjectName, envelope: EnvelopeMetadata) -> str:
         """Return the object's ETag if this upload has already been completed, or else an empty string.
 
         This covers a retry after a service completed the upload in the object store but crashed before it saved the
@@ -273,7 +273,7 @@ class MultipartUploadHandler:
         """Delete an upload with its parts; raises ServiceError NoSuchUpload if there is none."""
         await self._key_provider.authorize_request(received)
         upload = _require_upload_id(received)
-        state, _ = await self._store.get(_build_envelope_record_path(received.parsed.target, upload))
+        state, _ = await self._store.get(_build_path_for_upload_data_key(received.parsed.target, upload))
         query = f"uploadId={quote_name(upload)}"
         response, response_body = await self._store.read("DELETE", build_object_path(received.parsed.target), query)
         # A lifecycle rule, or an earlier attempt, may have ended the upload in the object store and left our records.
@@ -319,7 +319,7 @@ class MultipartUploadHandler:
 
     async def _read_envelope(self, target: ObjectName, upload: str) -> EnvelopeMetadata:
         """Return the encryption header that an upload was created with; raises ServiceError NoSuchUpload."""
-        name = _build_envelope_record_path(target, upload)
+        name = _build_path_for_upload_data_key(target, upload)
         found = self._envelope_cache.get(name)
         if found is not None:
             return found
@@ -345,18 +345,18 @@ class MultipartUploadHandler:
 
     async def _delete_records(self, target: ObjectName, upload: str) -> None:
         """Delete the service's records of an upload."""
-        self._envelope_cache.pop(_build_envelope_record_path(target, upload), None)
-        await delete_upload_records(self._store, hash_upload(build_object_path(target), upload))
+        self._envelope_cache.pop(_build_path_for_upload_data_key(target, upload), None)
+        await delete_upload_records(self._store, hash_upload_path_and_id(build_object_path(target), upload))
 
 
-def _build_envelope_record_path(target: ObjectName, upload: str) -> str:
+def _build_path_for_upload_data_key(target: ObjectName, upload: str) -> str:
     """Return the path of the record that holds an upload's encrypted data key."""
-    return f"{SYSTEM_BUCKET}/{UPLOADS_PREFIX}{hash_upload(build_object_path(target), upload)}"
+    return f"{SYSTEM_BUCKET}/{UPLOADS_PREFIX}{hash_upload_path_and_id(build_object_path(target), upload)}"
 
 
 def _build_completion_record_path(target: ObjectName, upload: str) -> str:
     """Return the path at which the ETag of a completed upload is saved. The saved ETag expires after a day."""
-    return f"{SYSTEM_BUCKET}/{COMPLETED_UPLOADS_PREFIX}{hash_upload(build_object_path(target), upload)}"
+    return f"{SYSTEM_BUCKET}/{COMPLETED_UPLOADS_PREFIX}{hash_upload_path_and_id(build_object_path(target), upload)}"
 
 
 def _build_completion_response(
@@ -373,9 +373,8 @@ def _build_part_record_path(target: ObjectName, upload: str, part: ListedPart, s
     If ``suffix`` is empty, the record is a copy of a part that is below the minimum size. If it is
     ``_CHECKSUMS_SUFFIX``, the record holds the part's checksums.
     """
-    return (
-        f"{_build_envelope_record_path(target, upload)}-{part.number}-{sha256(part.etag.encode()).hex()[:32]}{suffix}"
-    )
+    etag_hash = sha256(part.etag.encode()).hex()[:32]
+    return f"{_build_path_for_upload_data_key(target, upload)}-{part.number}-{etag_hash}{suffix}"
 
 
 def _require_upload_id(received: ReceivedRequest) -> str:

@@ -12,7 +12,7 @@ from keystead.core.objects.key_encoding import encode_object_key
 from keystead.core.objects.requests import ObjectName
 from keystead.errors import ServiceError
 from keystead.services.storage.object_store import ObjectStore, StoreError, quote_name, require_success
-from keystead.services.storage.store_products import StoreProduct
+from keystead.services.storage.store_products import ObjectStoreSoftware
 
 NULL_VERSION: Final = "null"
 VERSION_HEADER: Final = "x-amz-version-id"
@@ -40,7 +40,7 @@ async def read_versioning(store: ObjectStore, bucket: str) -> str:
 
 async def list_versions(store: ObjectStore, name: ObjectName, limit: int = MAX_LISTED_VERSIONS) -> list[StoredVersion]:
     """Return the newest versions of an object; for SeaweedFS, only those in its versions directory."""
-    key, has_versions_directory = encode_object_key(name.key), store.product is StoreProduct.SEAWEEDFS
+    key, has_versions_directory = encode_object_key(name.key), store.product is ObjectStoreSoftware.SEAWEEDFS
     prefix = key + SEAWEEDFS_VERSIONS_SUFFIX if has_versions_directory else key
     query = f"versions&encoding-type=url&max-keys={limit}&prefix={quote_name(prefix)}"
     response, body = await store.read("GET", name.bucket, query)
@@ -63,9 +63,9 @@ def build_invalid_version_error() -> ServiceError:
     return ServiceError("InvalidArgument", "Invalid version id specified")
 
 
-async def translate_missing_error(store: ObjectStore, name: ObjectName, error: StoreError) -> StoreError:
+async def translate_not_found_error(store: ObjectStore, name: ObjectName, error: StoreError) -> StoreError:
     """Return Amazon S3's error for a failed read. SeaweedFS and Ceph do not report that they hit a delete marker."""
-    if error.code not in ("NoSuchKey", "NoSuchVersion") or store.product is StoreProduct.OTHER:
+    if error.code not in ("NoSuchKey", "NoSuchVersion") or store.product is ObjectStoreSoftware.OTHER:
         return error
     for version in await list_versions(store, name, MAX_LISTED_VERSIONS if name.version else 1):
         if version.is_delete_marker and (version.id == name.version if name.version else version.is_latest):

@@ -10,11 +10,11 @@ from keystead.core.objects.descriptions import TAGGING_HEADER
 from keystead.core.objects.lock_validation import check_lock_headers
 from keystead.core.objects.requests import ObjectName
 from keystead.errors import ServiceError
-from keystead.services.storage.null_versions import can_evaluate_conditions, require_new_version_visible
+from keystead.services.storage.null_versions import is_conditional_put_reliable, require_new_version_visible
 from keystead.services.storage.object_store import ObjectStore
-from keystead.services.storage.remnants import require_write_not_lost
-from keystead.services.storage.running_writes import RunningWrite
-from keystead.services.storage.store_products import StoreProduct
+from keystead.services.storage.remnants import raise_if_ceph_lost_upload
+from keystead.services.storage.running_writes import InFlightWrite
+from keystead.services.storage.store_products import ObjectStoreSoftware
 from keystead.services.storage.stored_objects import build_object_path
 from keystead.services.storage.versions import VERSION_HEADER, read_versioning
 
@@ -26,8 +26,8 @@ async def write_object(
 ) -> ClientResponse:
     """Store ciphertext with PutObject, and return the response; raises ServiceError."""
     _check_metadata(store, headers)
-    if _has_condition(headers) and not await supports_conditional_put(store, name):
-        if store.product is StoreProduct.CEPH:
+    if _has_conditional_write_header(headers) and not await supports_conditional_put(store, name):
+        if store.product is ObjectStoreSoftware.CEPH:
             raise ServiceError(
                 "NotImplemented",
                 "The object store (Ceph) ignores conditions on writes in a versioned bucket. "
@@ -38,7 +38,7 @@ async def write_object(
             f"The object store ({store.product.value}) evaluates conditions on this object incorrectly "
             "while versioning is suspended. Enable versioning.",
         )
-    async with track_write(store, [name], is_conditional_upload=_has_condition(headers)) as write:
+    async with track_write(store, [name], is_conditional_upload=_has_conditional_write_header(headers)) as write:
         if needs_exclusive_commit(store, is_conditional=write.is_conditional_upload):
             content = _hold_last_chunk_until_commit(store, name, write, content)
         response, body = await store.read("PUT", build_object_path(name), "", headers, content)
@@ -48,18 +48,20 @@ async def write_object(
 
 def track_write(
     store: ObjectStore, names: Iterable[ObjectName], *, is_conditional_upload: bool = False
-) -> AbstractAsyncContextManager[RunningWrite]:
+) -> AbstractAsyncContextManager[InFlightWrite]:
     """Return a context manager that registers a write or deletion of these objects, so that overlaps are detected."""
-    paths = {build_object_path(name) for name in names if store.product is not StoreProduct.OTHER}
+    paths = {build_object_path(name) for name in names if store.product is not ObjectStoreSoftware.OTHER}
     return store.running_writes.track(paths, is_conditional_upload=is_conditional_upload)
 
 
 def needs_exclusive_commit(store: ObjectStore, *, is_conditional: bool) -> bool:
     """Whether other requests for the same object must wait while the store commits a write or a deletion."""
-    return store.product is StoreProduct.CEPH or (store.product is StoreProduct.SEAWEEDFS and is_conditional)
+    return store.product is ObjectStoreSoftware.CEPH or (
+        store.product is ObjectStoreSoftware.SEAWEEDFS and is_conditional
+    )
 
 
-async def begin_exclusive_commit(store: ObjectStore, name: ObjectName, write: RunningWrite) -> None:
+async def begin_exclusive_commit(store: ObjectStore, name: ObjectName, write: InFlightWrite) -> None:
     """Make other requests for the object wait until this write ends.
 
     Raises ServiceError if an overlapping request could make the object store evaluate the write's condition wrongly.
@@ -68,10 +70,10 @@ async def begin_exclusive_commit(store: ObjectStore, name: ObjectName, write: Ru
     await check_no_concurrent_write(store, name, write)
 
 
-async def check_no_concurrent_write(store: ObjectStore, name: ObjectName, write: RunningWrite) -> None:
+async def check_no_concurrent_write(store: ObjectStore, name: ObjectName, write: InFlightWrite) -> None:
     """Raise ServiceError ConditionalRequestConflict if SeaweedFS could evaluate a request's condition wrongly."""
     if (
-        store.product is StoreProduct.SEAWEEDFS
+        store.product is ObjectStoreSoftware.SEAWEEDFS
         and build_object_path(name) in write.overlapped_paths
         and await read_versioning(store, name.bucket) == "Enabled"
     ):
@@ -82,7 +84,7 @@ async def check_no_concurrent_write(store: ObjectStore, name: ObjectName, write:
 
 
 async def _hold_last_chunk_until_commit(
-    store: ObjectStore, name: ObjectName, write: RunningWrite, content: AsyncIterable[bytes]
+    store: ObjectStore, name: ObjectName, write: InFlightWrite, content: AsyncIterable[bytes]
 ) -> AsyncIterator[bytes]:
     """Yield a write's content, holding back the last chunk until the write may be committed."""
     last = b""
@@ -102,23 +104,23 @@ async def require_successful_write(
 
     A success status is not enough: SeaweedFS can hide the new version behind a delete marker, and Ceph can lose it.
     """
-    await store.require_written(build_object_path(name), headers, response, body)
+    await store.require_upload_success(build_object_path(name), headers, response, body)
     version_id = response.headers.get(VERSION_HEADER, "")
     await require_new_version_visible(store, name, version_id)
-    await require_write_not_lost(store, build_object_path(name), version_id)
+    await raise_if_ceph_lost_upload(store, build_object_path(name), version_id)
 
 
 async def supports_conditional_put(store: ObjectStore, name: ObjectName) -> bool:
     """Whether the object store evaluates a conditional PutObject of this object correctly."""
-    if store.product is StoreProduct.SEAWEEDFS:
-        return await can_evaluate_conditions(store, name)
-    return store.product is not StoreProduct.CEPH or not await read_versioning(store, name.bucket)
+    if store.product is ObjectStoreSoftware.SEAWEEDFS:
+        return await is_conditional_put_reliable(store, name)
+    return store.product is not ObjectStoreSoftware.CEPH or not await read_versioning(store, name.bucket)
 
 
 def check_new_upload(store: ObjectStore, headers: Mapping[str, str]) -> None:
     """Raise ServiceError if the headers of a new multipart upload are invalid, or Ceph would not store them intact."""
     _check_metadata(store, headers)
-    if store.product is StoreProduct.CEPH and any(
+    if store.product is ObjectStoreSoftware.CEPH and any(
         name.startswith((TAGGING_HEADER, "x-amz-object-lock-")) for name in headers
     ):
         raise ServiceError(
@@ -130,7 +132,7 @@ def check_new_upload(store: ObjectStore, headers: Mapping[str, str]) -> None:
 
 def check_upload_completion_conditions(store: ObjectStore, headers: Mapping[str, str]) -> None:
     """Raise ServiceError NotImplemented if the store would ignore a condition of CompleteMultipartUpload."""
-    if store.product is StoreProduct.CEPH and _has_condition(headers):
+    if store.product is ObjectStoreSoftware.CEPH and _has_conditional_write_header(headers):
         raise ServiceError(
             "NotImplemented",
             "The object store (Ceph) ignores If-Match and If-None-Match on a multipart upload. Use PutObject.",
@@ -140,7 +142,7 @@ def check_upload_completion_conditions(store: ObjectStore, headers: Mapping[str,
 def _check_metadata(store: ObjectStore, headers: Mapping[str, str]) -> None:
     check_lock_headers(headers, store.clock.now())
     # The header names are authenticated with the object, so it would be unreadable if the store changed them.
-    if store.product is StoreProduct.CEPH and (names := [name for name in headers if "_" in name]):
+    if store.product is ObjectStoreSoftware.CEPH and (names := [name for name in headers if "_" in name]):
         raise ServiceError(
             "NotImplemented",
             f"The object store (Ceph) changes the underscores in the header name {names[0]}. "
@@ -148,5 +150,5 @@ def _check_metadata(store: ObjectStore, headers: Mapping[str, str]) -> None:
         )
 
 
-def _has_condition(headers: Mapping[str, str]) -> bool:
+def _has_conditional_write_header(headers: Mapping[str, str]) -> bool:
     return any(name in headers for name in CONDITIONAL_WRITE_HEADERS)

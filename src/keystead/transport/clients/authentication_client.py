@@ -21,37 +21,37 @@ from keystead.core import metrics
 from keystead.core.backoff import Backoff
 from keystead.core.ports import Buffer, Channel, ChannelHandler, Network
 from keystead.core.protocols.authentication import (
-    AllowVerdict,
     AuthenticatedRequest,
-    AuthenticatedVerdict,
     AuthenticationBatch,
     AuthenticationRequest,
+    AuthenticationResultBatch,
+    AuthenticationSuccess,
     Challenge,
     ChallengeResponse,
-    DenialVerdict,
     KmipRequest,
     RequestBatch,
+    RequestDenial,
+    S3AuthorizationSuccess,
     StorageRequest,
-    VerdictBatch,
     decode_message_to_front_end,
     encode,
 )
 from keystead.errors import FormatError, PeerUnavailable, ServiceError
 from keystead.identifiers import OperatorId
 from keystead.primitives.digest import sha256
-from keystead.primitives.labels import Label
+from keystead.primitives.labels import DomainSeparationLabel
 from keystead.primitives.openssh import OperatorKey
 from keystead.transport.replies import PendingReply
 
 MAX_BATCH_REQUESTS: Final = 64
-PIPELINE_THRESHOLD_REQUESTS: Final = 16
+MIN_REQUESTS_FOR_SECOND_BATCH: Final = 16
 """This many waiting requests are sent immediately, even while another batch is in flight."""
 BATCH_FLUSH_THRESHOLD_REQUESTS: Final = 8
 """Once this many requests are waiting, the batch is sent without waiting for more to arrive."""
 REQUEST_TIMEOUT_SECONDS: Final = 2.0
 _TICK_INTERVAL_SECONDS: Final = 0.25
 """Interval of the timer (the *tick*) that checks for overdue requests."""
-_REQUEST_TIMEOUT_TICKS: Final = round(REQUEST_TIMEOUT_SECONDS / _TICK_INTERVAL_SECONDS) + 1
+_TIMER_TICKS_UNTIL_REQUEST_TIMEOUT: Final = round(REQUEST_TIMEOUT_SECONDS / _TICK_INTERVAL_SECONDS) + 1
 """The request timeout in timer ticks, plus one, because the first tick may come immediately after the request."""
 _FAILOVER_TIMEOUT_SECONDS: Final = 0.5
 """A batch that is unanswered for this long is resent to another service at the next tick."""
@@ -68,7 +68,7 @@ _UNSIGNED_PROBE_REQUEST: Final = AuthenticationRequest(b"", b"", (), sha256(), "
 class AuthorizedStorageRequest(NamedTuple):
     """An allowed S3 request, with the encrypted session key that modules need to verify who sent it."""
 
-    request: AllowVerdict
+    request: S3AuthorizationSuccess
     voucher: bytes
 
 
@@ -153,8 +153,8 @@ class AuthenticationClient:
         verdict: PendingReply[Any] = PendingReply()
         if not self._waiting:
             self._waiting_since = asyncio.get_running_loop().time()
-        self._waiting.append(_PendingRequest(request, verdict, self._ticks + _REQUEST_TIMEOUT_TICKS))
-        if len(self._waiting) % PIPELINE_THRESHOLD_REQUESTS:
+        self._waiting.append(_PendingRequest(request, verdict, self._ticks + _TIMER_TICKS_UNTIL_REQUEST_TIMEOUT))
+        if len(self._waiting) % MIN_REQUESTS_FOR_SECOND_BATCH:
             self._flush_soon()
         else:
             self._flush()
@@ -189,13 +189,13 @@ class AuthenticationClient:
 
     def answer_challenge(self, service: "_ServiceConnection", channel: Channel, challenge: Challenge) -> None:
         """Sign the service's challenge, after which batches can be sent to it."""
-        signature = self._key.sign_ed25519(Label.AUTHENTICATION_CHALLENGE, challenge.nonce)
+        signature = self._key.sign_ed25519(DomainSeparationLabel.AUTHENTICATION_CHALLENGE, challenge.nonce)
         channel.send(encode(ChallengeResponse(self._operator, signature)))
         self._ready[service.address] = service
         self._choose_service()
         self._probe(service)
 
-    def receive_verdicts(self, service: "_ServiceConnection", verdicts: VerdictBatch) -> None:
+    def handle_authentication_results(self, service: "_ServiceConnection", verdicts: AuthenticationResultBatch) -> None:
         """Deliver an authentication service's results to the requests in its oldest unanswered batch.
 
         Raises FormatError if the results do not match that batch.
@@ -214,7 +214,7 @@ class AuthenticationClient:
             ) from None
         service.in_flight.popleft()
         if sent:
-            self._batch_metrics.count_completed(len(sent), asyncio.get_running_loop().time() - batch.sent_at)
+            self._batch_metrics.count_completed_batch(len(sent), asyncio.get_running_loop().time() - batch.sent_at)
         can_vouch = b"" not in verdicts.vouchers
         if can_vouch is not service.can_vouch and self._update_service_readiness(service, can_vouch=can_vouch):
             self._requeue(sent)
@@ -307,7 +307,7 @@ class AuthenticationClient:
             return
         batch = [self._waiting.popleft() for _ in range(min(MAX_BATCH_REQUESTS, len(self._waiting)))]
         now = asyncio.get_running_loop().time()
-        self._batch_metrics.count_sent(now - self._waiting_since)
+        self._batch_metrics.count_sent_batch(now - self._waiting_since)
         self._waiting_since = now  # of the requests that are left
         self._send(self._channel, self._in_flight, batch)
 
@@ -317,7 +317,9 @@ class AuthenticationClient:
         channel.send(encode(self._batch_type(self._batch_number, tuple([pending.request for pending in batch]))))
 
     def _can_send(self) -> bool:
-        return not self._in_flight or (len(self._in_flight) == 1 and len(self._waiting) >= PIPELINE_THRESHOLD_REQUESTS)
+        return not self._in_flight or (
+            len(self._in_flight) == 1 and len(self._waiting) >= MIN_REQUESTS_FOR_SECOND_BATCH
+        )
 
     def _probe(self, service: "_ServiceConnection") -> None:
         """Check an idle authentication service's health by sending it a batch with no requests.
@@ -358,11 +360,11 @@ def _fail_request(pending: _PendingRequest) -> None:
 
 
 def _convert_verdict(
-    verdict: AuthenticatedVerdict | AllowVerdict | DenialVerdict, vouchers: tuple[bytes, ...]
+    verdict: AuthenticationSuccess | S3AuthorizationSuccess | RequestDenial, vouchers: tuple[bytes, ...]
 ) -> AuthenticatedRequest | AuthorizedStorageRequest | ServiceError:
-    if isinstance(verdict, AuthenticatedVerdict):
+    if isinstance(verdict, AuthenticationSuccess):
         return AuthenticatedRequest(verdict.proof, vouchers[verdict.voucher], verdict.account, verdict.region)
-    if isinstance(verdict, AllowVerdict):
+    if isinstance(verdict, S3AuthorizationSuccess):
         return AuthorizedStorageRequest(verdict, vouchers[verdict.voucher])
     return ServiceError(verdict.code, verdict.message)
 
@@ -397,7 +399,7 @@ class _ServiceConnection(ChannelHandler):
                 self._owner.answer_challenge(self, channel, decoded)
                 self.challenged.set()
             else:
-                self._owner.receive_verdicts(self, decoded)
+                self._owner.handle_authentication_results(self, decoded)
         except FormatError:
             self.close()
 

@@ -9,7 +9,7 @@ from keystead.core.ports import Buffer, Channel, ChannelHandler, Network
 from keystead.core.protocols import authentication
 from keystead.errors import FormatError, NotPermitted, PeerUnavailable
 from keystead.identifiers import OperatorId
-from keystead.primitives.labels import Label
+from keystead.primitives.labels import DomainSeparationLabel
 from keystead.primitives.signatures import verify_ed25519
 
 T = TypeVar("T")
@@ -17,12 +17,14 @@ T = TypeVar("T")
 RESPONSE_TIMEOUT_SECONDS: Final = 5.0
 
 
-def verify_response(state: DomainState, responder: OperatorId, label: Label, signed: bytes, signature: bytes) -> None:
+def verify_response(
+    state: DomainState, responder: OperatorId, label: DomainSeparationLabel, signed: bytes, signature: bytes
+) -> None:
     """Raise a Refusal unless ``signed`` was signed by one of the domain's authentication services."""
     operator = state.find_operator(responder)
     if operator is None or Permission.VOUCH not in operator.permissions:
         raise NotPermitted("the response is not from an authentication service of the domain")
-    verify_ed25519(operator.public.ed25519, label, signed, signature)
+    verify_ed25519(operator.public_key.ed25519, label, signed, signature)
 
 
 class AuthenticationConnection(ChannelHandler):

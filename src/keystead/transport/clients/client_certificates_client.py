@@ -5,7 +5,7 @@ import asyncio
 from keystead.core.ports import Network
 from keystead.core.protocols import authentication
 from keystead.errors import PeerUnavailable, Refusal
-from keystead.primitives.labels import Label
+from keystead.primitives.labels import DomainSeparationLabel
 from keystead.transport.clients.authentication_connection import RESPONSE_TIMEOUT_SECONDS, AuthenticationConnection
 from keystead.transport.modules.session_keeper import OperatorIdentity
 
@@ -16,7 +16,7 @@ async def fetch_client_certificates(network: Network, address: str, identity: Op
     try:
         async with asyncio.timeout(RESPONSE_TIMEOUT_SECONDS):
             challenge = await connection.connect(network, address)
-            signature = identity.key.sign_ed25519(Label.AUTHENTICATION_CHALLENGE, challenge)
+            signature = identity.key.sign_ed25519(DomainSeparationLabel.AUTHENTICATION_CHALLENGE, challenge)
             connection.send(authentication.ChallengeResponse(identity.operator, signature))
             response = await connection.send_request(
                 authentication.ClientCertificatesRequest(), authentication.ClientCertificatesResponse

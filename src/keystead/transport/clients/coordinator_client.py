@@ -17,7 +17,7 @@ A = TypeVar("A")
 async def install_domain_token(
     network: Network,
     address: str,
-    request: coordination.InstallTokenRequest,
+    request: coordination.InstallDomainTokenRequest,
     *,
     timeout_seconds: float | None = RESPONSE_TIMEOUT_SECONDS,
 ) -> coordination.InstalledVersion:
@@ -31,7 +31,7 @@ async def install_domain_token(
         await connection.connect_with_retry(network, address, timeout_seconds)
         accepted = await connection.request(request, coordination.AcceptedResponse, timeout_seconds)
         return await connection.request(
-            coordination.AwaitInstallationRequest(accepted.version), coordination.InstalledVersion, None
+            coordination.WaitForDomainVersionRequest(accepted.version), coordination.InstalledVersion, None
         )
 
 
@@ -43,12 +43,12 @@ async def abandon_installation(network: Network, address: str, approved: bytes) 
     async with _Connection() as connection:
         await connection.connect(network, address)
         response = await connection.request(
-            coordination.AbandonInstallationRequest(approved), coordination.AcceptedResponse, RESPONSE_TIMEOUT_SECONDS
+            coordination.AbandonDomainTokenRequest(approved), coordination.AcceptedResponse, RESPONSE_TIMEOUT_SECONDS
         )
         return response.version
 
 
-async def discard_damaged_key_parts(network: Network, address: str, approved: bytes) -> None:
+async def remove_damaged_key_data(network: Network, address: str, approved: bytes) -> None:
     """Have the coordinator discard the damaged stored data of the keys that a quorum-approved request names.
 
     Waits until that is done. Raises the coordinator's Refusal, or PeerUnavailable, after which the call can be retried.
@@ -78,7 +78,7 @@ async def fetch_format_levels(
     Raises PeerUnavailable if the coordinator does not respond, or runs version 0.1.0, which does not know this request.
     """
     request = (
-        coordination.FormatLevelStatusRequest() if raise_to is None else coordination.RaiseFormatLevelRequest(raise_to)
+        coordination.GetFormatLevelRequest() if raise_to is None else coordination.RaiseFormatLevelRequest(raise_to)
     )
     async with _Connection() as connection:
         await connection.connect(network, address)

@@ -9,7 +9,7 @@ from typing import TypeVar
 
 from keystead.core.encoding import StrictCodec
 from keystead.core.ports import Network
-from keystead.core.protocols.event_counts import COUNTS_CODEC, AuditTrailCounts
+from keystead.core.protocols.event_counts import AUDIT_EVENT_COUNTS_CODEC, AuditTrailCounts
 from keystead.core.protocols.event_lookup import RESPONSE_CODEC, AuditTrailEvents
 from keystead.errors import FormatError, PeerUnavailable, ServiceError
 from keystead.transport.exchange import send_one_request
@@ -39,7 +39,7 @@ class EventReaderClient:
 
     async def fetch_counts(self, permit: bytes) -> list[AuditTrailCounts]:
         """Query all event readers for counts of audit events; otherwise like ``fetch_events``."""
-        return await self._query_readers(permit, COUNTS_CODEC)
+        return await self._query_readers(permit, AUDIT_EVENT_COUNTS_CODEC)
 
     async def _query_readers(self, permit: bytes, codec: StrictCodec[tuple[T, ...]]) -> list[T]:
         if not self._addresses:

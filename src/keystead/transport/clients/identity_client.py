@@ -19,7 +19,7 @@ from keystead.core.protocols.authentication import (
     encode,
 )
 from keystead.errors import FormatError, PeerUnavailable
-from keystead.primitives.labels import Label
+from keystead.primitives.labels import DomainSeparationLabel
 from keystead.transport.modules.session_keeper import OperatorIdentity
 
 MAX_REQUESTS_IN_FLIGHT: Final = 64
@@ -129,7 +129,7 @@ class _Connection(ChannelHandler):
         try:
             match decode_message_to_identity_service(message):
                 case Challenge(nonce) if not self.introduced.done() and self._channel is not None:
-                    signature = self._identity.key.sign_ed25519(Label.AUTHENTICATION_CHALLENGE, nonce)
+                    signature = self._identity.key.sign_ed25519(DomainSeparationLabel.AUTHENTICATION_CHALLENGE, nonce)
                     self._channel.send(encode(ChallengeResponse(self._identity.operator, signature)))
                     self.introduced.set_result(None)
                 case IdentityResponse() as response if response.number in self._unanswered:

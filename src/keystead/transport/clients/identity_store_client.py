@@ -11,7 +11,7 @@ from keystead.core.ports import Network, Randomness
 from keystead.core.protocols import authentication
 from keystead.errors import PeerUnavailable, Refusal
 from keystead.primitives.hpke import RecipientKey
-from keystead.primitives.labels import Label
+from keystead.primitives.labels import DomainSeparationLabel
 from keystead.primitives.secret import Secret
 from keystead.transport.clients.authentication_connection import (
     RESPONSE_TIMEOUT_SECONDS,
@@ -50,7 +50,7 @@ class IdentityStoreClient:
         self._connection: AuthenticationConnection | None = None
         self._challenge = b""
 
-    async def fetch_newer(
+    async def fetch_identity_store_if_newer(
         self, generation: int, known_key_id: bytes, fingerprint: bytes | None = None
     ) -> NewerIdentityStore | None:
         """Return the other host's identity store if it is newer than ``generation`` or has a different fingerprint.
@@ -59,7 +59,7 @@ class IdentityStoreClient:
         other host's service does not respond, for example because it runs version 0.2 or does not know this host's
         service yet. Raises Refusal if the response is invalid.
         """
-        nonce = self._randomness.token(authentication.CHALLENGE_BYTES)
+        nonce = self._randomness.generate_bytes(authentication.CHALLENGE_BYTES)
         try:
             async with asyncio.timeout(RESPONSE_TIMEOUT_SECONDS):
                 connection = self._connection or await self._connect()
@@ -92,14 +92,14 @@ class IdentityStoreClient:
         request = authentication.IdentityStoreUpdateRequest(
             operator=self._identity.operator,
             nonce=nonce,
-            recipient=self._recipient.public,
+            recipient=self._recipient.public_key,
             generation=generation,
             key_id=known_key_id,
         )
         if fingerprint is not None:
-            request = authentication.DivergedIdentityStoreRequest(**asdict(request), fingerprint=fingerprint)
+            request = authentication.IdentityStoreSyncRequest(**asdict(request), fingerprint=fingerprint)
         signature = self._identity.key.sign_ed25519(
-            Label.NEWEST_REGISTER_REQUEST, request.encode_signed_content(self._challenge)
+            DomainSeparationLabel.NEWEST_REGISTER_REQUEST, request.encode_signed_content(self._challenge)
         )
         return replace(request, signature=signature)
 
@@ -110,7 +110,7 @@ class IdentityStoreClient:
         verify_response(
             self._state(),
             response.operator,
-            Label.NEWEST_REGISTER,
+            DomainSeparationLabel.NEWEST_REGISTER,
             response.encode_signed_content(nonce),
             response.signature,
         )
@@ -119,6 +119,6 @@ class IdentityStoreClient:
     def _decrypt_store_key(self, response: authentication.IdentityStoreResponse) -> NewerIdentityStore:
         if not response.key:
             return NewerIdentityStore(response.sealed_store, None)
-        key = self._recipient.open(Label.REGISTER_KEY.value, response.key)
+        key = self._recipient.open(DomainSeparationLabel.REGISTER_KEY.value, response.key)
         self._recipient = RecipientKey.generate(self._randomness)  # so a recorded response cannot be decrypted later
         return NewerIdentityStore(response.sealed_store, key)

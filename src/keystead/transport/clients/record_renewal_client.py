@@ -6,12 +6,12 @@ from collections.abc import Sequence
 from keystead.core.ports import Network
 from keystead.core.protocols import authentication
 from keystead.errors import FormatError, PeerUnavailable, Refusal
-from keystead.primitives.labels import Label
+from keystead.primitives.labels import DomainSeparationLabel
 from keystead.transport.clients.authentication_connection import RESPONSE_TIMEOUT_SECONDS, AuthenticationConnection
 from keystead.transport.modules.session_keeper import OperatorIdentity
 
 
-async def reseal_records(
+async def reencrypt_bucket_records(
     network: Network, address: str, identity: OperatorIdentity, generation: int, records: Sequence[tuple[str, bytes]]
 ) -> authentication.ResealBucketRecordsResponse:
     """Have the authentication service re-encrypt the storage service's records; raises PeerUnavailable.
@@ -23,7 +23,7 @@ async def reseal_records(
     try:
         async with asyncio.timeout(RESPONSE_TIMEOUT_SECONDS):
             challenge = await connection.connect(network, address)
-            signature = identity.key.sign_ed25519(Label.AUTHENTICATION_CHALLENGE, challenge)
+            signature = identity.key.sign_ed25519(DomainSeparationLabel.AUTHENTICATION_CHALLENGE, challenge)
             connection.send(authentication.ChallengeResponse(identity.operator, signature))
             response = await connection.send_request(
                 authentication.ResealBucketRecordsRequest(generation, tuple(records)),

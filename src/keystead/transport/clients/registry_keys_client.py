@@ -9,7 +9,7 @@ from keystead.core.ports import Network, Randomness
 from keystead.core.protocols import authentication
 from keystead.errors import PeerUnavailable
 from keystead.primitives.hpke import RecipientKey
-from keystead.primitives.labels import Label
+from keystead.primitives.labels import DomainSeparationLabel
 from keystead.primitives.openssh import OperatorKey
 from keystead.transport.clients.authentication_connection import (
     RESPONSE_TIMEOUT_SECONDS,
@@ -18,7 +18,7 @@ from keystead.transport.clients.authentication_connection import (
 )
 
 
-class KeyStoreRegistryKeysClient:
+class RegistryEncryptionKeyFetcher:
     """Queries this host's authentication service, on a new connection each time."""
 
     def __init__(
@@ -48,19 +48,21 @@ class KeyStoreRegistryKeysClient:
         try:
             async with asyncio.timeout(RESPONSE_TIMEOUT_SECONDS):
                 challenge = await connection.connect(self._network, self._address)
-                request = self._build_request(challenge, recipient.public)
+                request = self._build_request(challenge, recipient.public_key)
                 response = await connection.send_request(request, authentication.KeyStoreRegistryKeysResponse)
         except TimeoutError:
             raise PeerUnavailable("the authentication service does not answer") from None
         finally:
             connection.close()
-        signed = response.encode_signed_content(recipient.public)
-        verify_response(self._state(), response.operator, Label.KEY_STORE_KEYS, signed, response.signature)
+        signed = response.encode_signed_content(recipient.public_key)
+        verify_response(
+            self._state(), response.operator, DomainSeparationLabel.KEY_STORE_KEYS, signed, response.signature
+        )
         if not response.sealed:
             return ()
-        with recipient.open(Label.KEY_STORE_KEYS.value, response.sealed) as opened:
+        with recipient.open(DomainSeparationLabel.KEY_STORE_KEYS.value, response.sealed) as opened:
             return SEALING_KEYS_CODEC.decode(opened.view)
 
     def _build_request(self, challenge: bytes, recipient: bytes) -> authentication.KeyStoreRegistryKeysRequest:
-        signature = self._key.sign_ed25519(Label.KEY_STORE_KEYS_REQUEST, challenge + recipient)
-        return authentication.KeyStoreRegistryKeysRequest(self._key.public.ed25519, recipient, signature)
+        signature = self._key.sign_ed25519(DomainSeparationLabel.KEY_STORE_KEYS_REQUEST, challenge + recipient)
+        return authentication.KeyStoreRegistryKeysRequest(self._key.public_key.ed25519, recipient, signature)

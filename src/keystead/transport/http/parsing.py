@@ -15,7 +15,7 @@ from typing import Final, cast
 import httptools
 import msgspec
 
-from keystead.core.protocols.aws_json.constraints import MAX_BODY_LIMIT_BYTES
+from keystead.core.protocols.aws_json.constraints import MAX_REQUEST_BODY_BYTES
 from keystead.core.protocols.aws_json.rendering import CONTENT_TYPE, encode_error_body
 from keystead.transport.http import health
 from keystead.transport.http.messages import HeaderNames, HttpRequest, encode_response_head, parse_header_names
@@ -41,7 +41,7 @@ class HttpLimits(msgspec.Struct, frozen=True, kw_only=True):
     """Further connections are rejected with status 503."""
     max_head_bytes: int = 16 * 1024
     max_headers: int = 100
-    max_body_bytes: int = MAX_BODY_LIMIT_BYTES
+    max_body_bytes: int = MAX_REQUEST_BODY_BYTES
     """Each operation has its own limit too."""
     max_buffered_bytes: int = 64 * 1024 * 1024
     """Memory for the unanswered requests of all connections."""

@@ -10,7 +10,14 @@ from prometheus_client.metrics_core import Metric as Family
 from prometheus_client.registry import Collector
 from prometheus_client.utils import floatToGoString
 
-from keystead.core.metrics import BUCKET_BOUNDS_SECONDS, METRICS, PROCESS_READY, PROCESS_UP, Metric, Sample
+from keystead.core.metrics import (
+    BUCKET_BOUNDS_SECONDS,
+    METRICS,
+    PROCESS_READY_METRIC,
+    PROCESS_UP_METRIC,
+    Metric,
+    Sample,
+)
 from keystead.core.protocols.monitoring import MonitoringReport
 from keystead.errors import OperatorError
 from keystead.transport.monitoring import REPORT_TIMEOUT_SECONDS
@@ -69,8 +76,8 @@ def build_metric_families(reports: Reports) -> Iterator[Family]:
     samples_by_metric: dict[str, list[tuple[dict[str, str], Sample]]] = {}
     for process, report in reports.items():
         process_label = {"process": process} if process else {}
-        samples = () if report is None else (*report.samples, PROCESS_READY.sample(not report.problem))
-        for sample in (*samples, *([PROCESS_UP.sample(report is not None)] if process else [])):
+        samples = () if report is None else (*report.samples, PROCESS_READY_METRIC.sample(not report.problem))
+        for sample in (*samples, *([PROCESS_UP_METRIC.sample(report is not None)] if process else [])):
             metric = METRICS.get(sample.metric)
             if metric is not None and _matches_definition(sample, metric):
                 labels = dict(zip(metric.labels, sample.labels, strict=True))

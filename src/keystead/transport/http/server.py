@@ -347,7 +347,7 @@ class HttpServer:
         """Return the metric samples about connections."""
         yield metrics.HTTP_CONNECTIONS_METRIC.sample(len(self._shared.connections))
         for reason, count in self._shared.rejections.items():
-            yield metrics.HTTP_REJECTIONS.sample(count, reason.name.lower())
+            yield metrics.HTTP_REJECTIONS_METRIC.sample(count, reason.name.lower())
 
     async def serve(self, listener: socket.socket) -> None:
         """Serve clients that connect to a listening socket, which is closed at the end."""
@@ -363,7 +363,7 @@ class HttpServer:
             siblings=shared.balancer,
         )
         if shared.balancer is not None:
-            shared.balancer.count_connections = lambda: len(shared.connections) + acceptor.opening_count
+            shared.balancer.count_connections = lambda: len(shared.connections) + acceptor.pending_connection_count
         await self._stopping.wait()
         await acceptor.close()
         for connection in list(shared.connections):

@@ -10,7 +10,7 @@ from keystead.errors import FormatError
 from keystead.identifiers import DomainId
 from keystead.transport.modules.module_client import ModuleClient, ModuleClientListener
 from keystead.transport.modules.module_connection import ModuleConnection
-from keystead.transport.modules.session_keeper import DomainView, OperatorIdentity, SessionRenewer
+from keystead.transport.modules.session_keeper import OperatorIdentity, SessionRenewer, TrustedDomain
 
 
 class ConnectedModules(ModuleClientListener):
@@ -21,7 +21,7 @@ class ConnectedModules(ModuleClientListener):
         network: Network,
         addresses: Sequence[str],
         identity: OperatorIdentity,
-        view: DomainView,
+        view: TrustedDomain,
         clock: Clock,
         randomness: Randomness,
     ) -> None:
@@ -43,11 +43,11 @@ class ConnectedModules(ModuleClientListener):
     @property
     def live_count(self) -> int:
         """Number of modules that currently accept requests."""
-        return sum(module.connection is not None and module.connection.is_attached for module in self._modules)
+        return sum(module.connection is not None and module.connection.has_session for module in self._modules)
 
     def collect_samples(self, region: str) -> Iterator[metrics.Sample]:
         """Return the metric samples about the region's modules."""
-        yield metrics.MODULES_CONNECTED.sample(self.live_count, region)
+        yield metrics.CONNECTED_MODULES_METRIC.sample(self.live_count, region)
 
     async def run(self) -> None:
         """Maintain the connections and the session until cancelled."""
@@ -68,14 +68,14 @@ class ConnectedModules(ModuleClientListener):
         A recently negotiated session is kept if other modules accept it, because the rejecting module may just be
         lagging behind.
         """
-        self._session_keeper.discard(session, in_use=self.live_count > 0)
+        self._session_keeper.handle_rejected_session(session, in_use=self.live_count > 0)
 
     def _renew_connections(self) -> None:
         for module in self._modules:
             module.renew_connection()
 
 
-class SessionOnlyModuleConnections(ConnectedModules):
+class ModuleSessionWithoutRequests(ConnectedModules):
     """A session with the modules for a service that sends them no KMS requests, such as the authentication service."""
 
     def on_connected(self) -> None:

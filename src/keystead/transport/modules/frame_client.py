@@ -12,7 +12,7 @@ from keystead.errors import NotAMember, PeerUnavailable
 from keystead.transport.modules.connected_modules import ConnectedModules
 from keystead.transport.modules.module_client import ModuleClient
 from keystead.transport.modules.module_connection import ModuleConnection
-from keystead.transport.modules.session_keeper import DomainView, OperatorIdentity
+from keystead.transport.modules.session_keeper import OperatorIdentity, TrustedDomain
 
 FRAME_TIMEOUT_SECONDS: Final = 5.0
 """A frame that is unanswered for this long is resent to another module."""
@@ -20,7 +20,7 @@ MAX_FRAME_ATTEMPTS: Final = 3
 """Limited so that a frame that crashes modules cannot crash all of them."""
 
 
-class FrameClient(ConnectedModules):
+class ModuleBatchClient(ConnectedModules):
     """Sends frames to the modules of one domain. Owned by the event loop that runs ``run``."""
 
     def __init__(
@@ -28,7 +28,7 @@ class FrameClient(ConnectedModules):
         network: Network,
         addresses: Sequence[str],
         identity: OperatorIdentity,
-        view: DomainView,
+        view: TrustedDomain,
         clock: Clock,
         randomness: Randomness,
     ) -> None:
@@ -42,7 +42,7 @@ class FrameClient(ConnectedModules):
         """A client for each configured security module, whether or not it is connected."""
         return self._modules.current
 
-    async def exchange(self, content: bytes) -> bytes:
+    async def send_to_any_module(self, content: bytes) -> bytes:
         """Send one encrypted message (a frame) to the next idle module, and return the content of its response.
 
         Raises the module's Refusal, or PeerUnavailable after MAX_FRAME_ATTEMPTS attempts.
@@ -56,12 +56,12 @@ class FrameClient(ConnectedModules):
                 failure = error
         raise failure
 
-    async def exchange_with(self, module: ModuleClient, content: bytes) -> bytes:
+    async def send_to_module(self, module: ModuleClient, content: bytes) -> bytes:
         """Wait until this security module is idle, send it one encrypted message, and return the response's content.
 
         Raises the module's Refusal, PeerUnavailable, or TimeoutError if the module does not become idle in time.
         """
-        if module.connection is None or not module.connection.is_attached:
+        if module.connection is None or not module.connection.has_session:
             raise PeerUnavailable("the module is not connected")
         async with asyncio.timeout(FRAME_TIMEOUT_SECONDS):
             connection = await self._wait_for_idle_connection(lambda: (module,))

@@ -6,7 +6,7 @@ from contextlib import asynccontextmanager
 from typing import Final, Protocol
 
 from keystead.core.backoff import Backoff
-from keystead.core.format_level import NONCE_RANDOM_BYTES, build_nonce_with_level
+from keystead.core.format_level import CLIENT_NONCE_RANDOM_PART_BYTES, build_nonce_advertising_formats
 from keystead.core.ports import Network, Randomness
 from keystead.core.protocols.module_session.handshake import Session
 from keystead.core.protocols.module_session.messages import Greeting, Request, Response
@@ -16,7 +16,7 @@ from keystead.transport.modules.module_connection import ModuleConnection
 
 CONNECT_TIMEOUT_SECONDS: Final = 1.0
 """Includes the handshake that binds the connection to the session."""
-STABLE_CONNECTION_SECONDS: Final = 1.0
+MIN_UPTIME_TO_RESET_BACKOFF_SECONDS: Final = 1.0
 """A connection that lasts this long resets the backoff."""
 CALL_TIMEOUT_SECONDS: Final = 5.0
 
@@ -96,7 +96,7 @@ class ModuleClient:
                 started = loop.time()
                 if await self._try_reconnect():
                     await self._reconnect_requested.wait()
-                    if self._current is not None or loop.time() - started >= STABLE_CONNECTION_SECONDS:
+                    if self._current is not None or loop.time() - started >= MIN_UPTIME_TO_RESET_BACKOFF_SECONDS:
                         self._backoff.reset()
                         continue
                 self._reconnect_requested.set()
@@ -119,7 +119,7 @@ class ModuleClient:
         if old is not None:
             old.drain()
 
-    async def control(self, request: Request) -> Response:
+    async def send_admin_request(self, request: Request) -> Response:
         """Send an administrative request and return the module's response, after waiting for a connection.
 
         Raises the module's Refusal, or PeerUnavailable on a timeout, which also triggers a reconnect. A call is never
@@ -183,7 +183,10 @@ class ModuleClient:
         if session is None:
             return
         try:
-            await connection.attach(session, build_nonce_with_level(self._randomness.token(NONCE_RANDOM_BYTES)))
+            await connection.attach(
+                session,
+                build_nonce_advertising_formats(self._randomness.generate_bytes(CLIENT_NONCE_RANDOM_PART_BYTES)),
+            )
         except NotAMember:
             raise  # another session would not help
         except Refusal:

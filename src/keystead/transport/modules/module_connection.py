@@ -61,19 +61,19 @@ class ModuleConnection(ChannelHandler):
     def is_live(self) -> bool:
         """Whether the connection is open and the module's greeting has arrived, so that admin requests can be sent."""
         return self._channel is not None and self._protocol.state not in {
-            operator_connection.OperatorConnectionState.CONNECTING,
-            operator_connection.OperatorConnectionState.CLOSED,
+            operator_connection.ClientConnectionState.CONNECTING,
+            operator_connection.ClientConnectionState.CLOSED,
         }
 
     @property
-    def is_attached(self) -> bool:
+    def has_session(self) -> bool:
         """Whether the module has accepted the session on this connection."""
-        return self._protocol.state is operator_connection.OperatorConnectionState.ATTACHED
+        return self._protocol.state is operator_connection.ClientConnectionState.ATTACHED
 
     @property
     def accepts_frames(self) -> bool:
         """Whether a frame may be sent now."""
-        return not self._draining and self._protocol.state is operator_connection.OperatorConnectionState.ATTACHED
+        return not self._draining and self._protocol.state is operator_connection.ClientConnectionState.ATTACHED
 
     @property
     def is_idle(self) -> bool:
@@ -89,7 +89,7 @@ class ModuleConnection(ChannelHandler):
 
         Raises a Refusal if the module rejects the session, and PeerUnavailable if the connection closes.
         """
-        await self._send_call(lambda: self._protocol.attach(session, client_nonce))
+        await self._send_call(lambda: self._protocol.attach_session(session, client_nonce))
 
     def send_frame(self, batch: list[Any], content: Buffer, now: float) -> None:
         """Encrypt and send a batch of requests. Call this only while ``accepts_frames`` is true.
@@ -113,7 +113,7 @@ class ModuleConnection(ChannelHandler):
     def close(self, reason: Refusal | PeerUnavailable | None = None) -> None:
         """Close the connection immediately, and notify its listener, which can retry the unanswered requests."""
         channel, self._channel = self._channel, None
-        if self._protocol.state is operator_connection.OperatorConnectionState.CLOSED:
+        if self._protocol.state is operator_connection.ClientConnectionState.CLOSED:
             return
         self._protocol.close()
         if reason is not None:
@@ -128,7 +128,7 @@ class ModuleConnection(ChannelHandler):
 
     def on_channel_open(self, channel: Channel) -> None:
         """Store the channel."""
-        if self._protocol.state is operator_connection.OperatorConnectionState.CLOSED:
+        if self._protocol.state is operator_connection.ClientConnectionState.CLOSED:
             channel.close()
         else:
             self._channel = channel

@@ -44,7 +44,7 @@ from keystead.primitives.digest import sha256
 from keystead.transport.modules.connected_modules import ConnectedModules
 from keystead.transport.modules.module_client import ModuleClient
 from keystead.transport.modules.module_connection import ModuleConnection
-from keystead.transport.modules.session_keeper import DomainView, OperatorIdentity
+from keystead.transport.modules.session_keeper import OperatorIdentity, TrustedDomain
 from keystead.transport.replies import PendingReply
 
 
@@ -88,9 +88,9 @@ def decode_batch_outcomes(batch: Sequence[PendingWorkItem], content: Buffer) -> 
 WORK_ITEM_TIMEOUT_SECONDS: Final = 2.0
 FRAME_TIMEOUT_SECONDS: Final = 1.0
 """A frame that is unanswered for this long is resent to another module."""
-PIPELINE_THRESHOLD_ITEMS: Final = 16
+MIN_QUEUED_REQUESTS_FOR_SECOND_BATCH: Final = 16
 """This many waiting items are sent immediately, even as a second frame in flight to the same module."""
-MIN_QUEUED_ITEMS_FOR_SECOND_MODULE: Final = 32
+MIN_QUEUED_REQUESTS_FOR_SECOND_MODULE: Final = 32
 """This many waiting items go to a second module while the first is busy.
 
 For fewer items, one larger frame slightly later is cheaper.
@@ -100,8 +100,8 @@ MAX_BATCHING_DELAY_SECONDS: Final = 0.005
 SLOW_RESPONSE_THRESHOLD_SECONDS: Final = 0.1
 """After this long in flight, a frame no longer holds up other items, and its module counts as slow."""
 REMOTE_PROBE_INTERVAL_SECONDS: Final = 0.5
-INITIAL_SLOW_MODULE_PENALTY_SECONDS: Final = 2.0
-MAX_SLOW_MODULE_PENALTY_SECONDS: Final = 64.0
+MIN_SECONDS_TO_AVOID_SLOW_MODULE: Final = 2.0
+MAX_SECONDS_TO_AVOID_SLOW_MODULE: Final = 64.0
 """A slow module is chosen last for a penalty period. The period doubles if the module is slow again soon after."""
 MAX_WORK_ITEM_ATTEMPTS: Final = 3
 """Limited so that an item that crashes modules cannot crash all of them."""
@@ -110,7 +110,7 @@ MAX_FRAME_CONTENT_BYTES: Final = 8 * 1024 * 1024
 TARGET_FRAME_CONTENT_BYTES: Final = 256 * 1024
 """Beyond this size, further items go into another frame, because a frame blocks its module for all other clients."""
 _TIMEOUT_CHECK_INTERVAL_SECONDS: Final = 0.1
-_TIMEOUT_CHECKS_PER_WORK_ITEM: Final = round(WORK_ITEM_TIMEOUT_SECONDS / _TIMEOUT_CHECK_INTERVAL_SECONDS) + 1
+_TIMER_TICKS_UNTIL_REQUEST_TIMEOUT: Final = round(WORK_ITEM_TIMEOUT_SECONDS / _TIMEOUT_CHECK_INTERVAL_SECONDS) + 1
 
 
 class _SlowModulePenalty(msgspec.Struct, eq=False):
@@ -130,7 +130,7 @@ class ModulePool(ConnectedModules):
         network: Network,
         addresses: Sequence[str],
         identity: OperatorIdentity,
-        view: DomainView,
+        view: TrustedDomain,
         clock: Clock,
         randomness: Randomness,
         remote: Sequence[str] = (),
@@ -146,7 +146,7 @@ class ModulePool(ConnectedModules):
         """Connections with a frame in flight. New items are held back and batched until such a frame returns."""
         self._watched: dict[ModuleConnection, None] = {}
         """Connections whose frames in flight do not hold back new items (slow or empty frames), but can time out."""
-        self._preferred_remote_index = randomness.token(1)[0]
+        self._preferred_remote_index = randomness.generate_bytes(1)[0]
         """Random, so that different front ends prefer different modules on other hosts."""
         self._preferred_local_index = self._preferred_remote_index if local_index is None else local_index
         self._local_count = len(dict.fromkeys(addresses))
@@ -186,7 +186,7 @@ class ModulePool(ConnectedModules):
         calls = [
             asyncio.ensure_future(connection.call(Identify()))
             for connection in connections
-            if connection is not None and connection.is_attached
+            if connection is not None and connection.has_session
         ]
         try:
             for response in asyncio.as_completed(calls, timeout=FRAME_TIMEOUT_SECONDS):
@@ -208,7 +208,7 @@ class ModulePool(ConnectedModules):
             *[
                 _identify_module(connection)
                 for connection in connections
-                if connection is not None and connection.is_attached
+                if connection is not None and connection.has_session
             ]
         )
         return frozenset(filter(None, found))
@@ -227,7 +227,7 @@ class ModulePool(ConnectedModules):
                 self._frame_timer.cancel()
                 self._frame_timer = None
             for pending in self._waiting:
-                _fail_item(pending, "this process is stopping")
+                _fail_pending_request(pending, "this process is stopping")
             self._waiting.clear()
 
     def set_addresses(self, addresses: Sequence[str], remote: Sequence[str] = ()) -> None:
@@ -261,10 +261,10 @@ class ModulePool(ConnectedModules):
             self._waiting_since = asyncio.get_running_loop().time()
         self._waiting.append(
             PendingWorkItem(
-                item, digest or sha256(item.body), voucher, outcome, self._sweeps + _TIMEOUT_CHECKS_PER_WORK_ITEM
+                item, digest or sha256(item.body), voucher, outcome, self._sweeps + _TIMER_TICKS_UNTIL_REQUEST_TIMEOUT
             )
         )
-        if not len(self._waiting) % PIPELINE_THRESHOLD_ITEMS:
+        if not len(self._waiting) % MIN_QUEUED_REQUESTS_FOR_SECOND_BATCH:
             self._flush()
         elif not self._is_flush_scheduled and not self._busy:
             self._is_flush_scheduled = True
@@ -279,12 +279,12 @@ class ModulePool(ConnectedModules):
             )
         return outcome
 
-    def announce(self, heads: Sequence[bytes]) -> None:
+    def broadcast_committed_metadata(self, heads: Sequence[bytes]) -> None:
         """Send newly stored key metadata to every connected module, so that it arrives before any later request."""
         content = encode_request_frame(RequestFrame((), tuple([KeyRecord(head, {}, {}) for head in heads]), ()))
         self._broadcast_frame([module.connection for module in self._modules.current], content)
 
-    async def control(self, request: Request) -> Response:
+    async def send_admin_request(self, request: Request) -> Response:
         """Send an administrative request to each connected module in turn, and return the first successful response.
 
         Raises the last module's Refusal, or PeerUnavailable.
@@ -292,7 +292,7 @@ class ModulePool(ConnectedModules):
         failure: KeysteadError = PeerUnavailable("no module is connected")
         for module in [client for client in self._modules if client.connection is not None]:
             try:
-                return await module.control(request)
+                return await module.send_admin_request(request)
             except (PeerUnavailable, Refusal) as error:
                 failure = error
         raise failure
@@ -306,7 +306,7 @@ class ModulePool(ConnectedModules):
         decoded = decode_batch_outcomes(batch, content)
         connection.in_flight.popleft()
         if batch:
-            self._batch_metrics.count_completed(len(batch), asyncio.get_running_loop().time() - sent_at)
+            self._batch_metrics.count_completed_batch(len(batch), asyncio.get_running_loop().time() - sent_at)
         if not connection.in_flight:
             self._busy.pop(connection, None)
         if self._waiting:
@@ -326,7 +326,9 @@ class ModulePool(ConnectedModules):
             if pending.attempts < MAX_WORK_ITEM_ATTEMPTS:
                 self._waiting.appendleft(pending)
             else:
-                _fail_item(pending, f"no outcome after {MAX_WORK_ITEM_ATTEMPTS} attempts; {connection.close_reason}")
+                _fail_pending_request(
+                    pending, f"no outcome after {MAX_WORK_ITEM_ATTEMPTS} attempts; {connection.close_reason}"
+                )
         self._flush()
 
     def on_connected(self) -> None:
@@ -346,11 +348,14 @@ class ModulePool(ConnectedModules):
         Returns None if the queued requests should wait until an earlier batch is answered.
         """
         waiting = len(self._waiting)
-        may_use_idle = not self._busy or self._is_frame_late or waiting >= MIN_QUEUED_ITEMS_FOR_SECOND_MODULE
+        may_use_idle = not self._busy or self._is_frame_late or waiting >= MIN_QUEUED_REQUESTS_FOR_SECOND_MODULE
         for tier in self._tiers:
             if may_use_idle and (connection := _find_idle_connection(tier)) is not None:
                 return connection
-            if waiting >= PIPELINE_THRESHOLD_ITEMS and (connection := _find_connection_to_pipeline(tier)) is not None:
+            if (
+                waiting >= MIN_QUEUED_REQUESTS_FOR_SECOND_BATCH
+                and (connection := _find_connection_for_second_batch(tier)) is not None
+            ):
                 return connection
         return None
 
@@ -371,7 +376,7 @@ class ModulePool(ConnectedModules):
         ]
         self._tiers = tuple([tuple(tier) for tier in (*tiers, penalized) if tier])
 
-    def _penalize(self, connection: ModuleConnection) -> None:
+    def _lower_module_priority(self, connection: ModuleConnection) -> None:
         """Lower a slow module's priority for a while, unless it is already lowered.
 
         The penalty stays even if the late response then arrives, because the module may be slow again.
@@ -383,15 +388,15 @@ class ModulePool(ConnectedModules):
             if module.connection is connection and (previous is None or previous.is_over):
                 is_repeated = previous is not None and now < previous.end + previous.seconds
                 seconds = (
-                    min(2 * previous.seconds, MAX_SLOW_MODULE_PENALTY_SECONDS)
+                    min(2 * previous.seconds, MAX_SECONDS_TO_AVOID_SLOW_MODULE)
                     if previous and is_repeated
-                    else INITIAL_SLOW_MODULE_PENALTY_SECONDS
+                    else MIN_SECONDS_TO_AVOID_SLOW_MODULE
                 )
                 self._penalties[module] = penalty = _SlowModulePenalty(seconds, now + seconds)
-                loop.call_at(penalty.end, self._end_penalty, penalty)
+                loop.call_at(penalty.end, self._restore_module_priority, penalty)
                 self._rank_modules()
 
-    def _end_penalty(self, penalty: _SlowModulePenalty) -> None:
+    def _restore_module_priority(self, penalty: _SlowModulePenalty) -> None:
         penalty.is_over = True
         self._rank_modules()
 
@@ -451,7 +456,7 @@ class ModulePool(ConnectedModules):
             pending.attempts += 1
         self._busy[connection] = None
         self._last_sent = asyncio.get_running_loop().time()
-        self._batch_metrics.count_sent(self._last_sent - self._waiting_since)
+        self._batch_metrics.count_sent_batch(self._last_sent - self._waiting_since)
         self._waiting_since = self._last_sent  # of the items that are left
         connection.send_frame(batch, content, self._last_sent)
 
@@ -464,7 +469,7 @@ class ModulePool(ConnectedModules):
             for frame in connection.in_flight:
                 _fail_overdue_items(frame.batch, self._sweeps)
         while self._waiting and self._waiting[0].deadline_sweep <= self._sweeps:
-            _fail_item(self._waiting.popleft(), "no module answered in time")
+            _fail_pending_request(self._waiting.popleft(), "no module answered in time")
         is_needed = self._waiting or self._busy or self._watched
         self._sweeper = loop.call_later(_TIMEOUT_CHECK_INTERVAL_SECONDS, self._enforce_timeouts) if is_needed else None
 
@@ -478,7 +483,7 @@ class ModulePool(ConnectedModules):
         for connection in self._busy | self._watched:
             waited = now - connection.in_flight[0].sent_at if connection.in_flight else 0.0
             if waited >= SLOW_RESPONSE_THRESHOLD_SECONDS:
-                self._penalize(connection)
+                self._lower_module_priority(connection)
                 self._busy.pop(connection, None)
                 self._watched[connection] = None
             elif not connection.in_flight:
@@ -513,19 +518,19 @@ def _find_idle_connection(modules: Sequence[ModuleClient]) -> ModuleConnection |
     for module in modules:
         connection = module.connection
         if connection is not None and (
-            connection.is_idle or (connection.accepts_frames and _has_only_recent_empty_frames(connection))
+            connection.is_idle or (connection.accepts_frames and _is_waiting_only_for_quick_probes(connection))
         ):
             return connection
     return None
 
 
-def _has_only_recent_empty_frames(connection: ModuleConnection) -> bool:
+def _is_waiting_only_for_quick_probes(connection: ModuleConnection) -> bool:
     now = asyncio.get_running_loop().time()
     in_flight = connection.in_flight
     return now - in_flight[0].sent_at < SLOW_RESPONSE_THRESHOLD_SECONDS and not any(frame.batch for frame in in_flight)
 
 
-def _find_connection_to_pipeline(modules: Sequence[ModuleClient]) -> ModuleConnection | None:
+def _find_connection_for_second_batch(modules: Sequence[ModuleClient]) -> ModuleConnection | None:
     """Return a connection that can take a second batch of requests before its first is answered; None if none can.
 
     The first batch must have been sent less than MAX_BATCHING_DELAY_SECONDS ago.
@@ -546,7 +551,7 @@ def _find_connection_to_pipeline(modules: Sequence[ModuleClient]) -> ModuleConne
 def _fail_overdue_items(batch: Sequence[PendingWorkItem], sweeps: int) -> None:
     for pending in batch:
         if pending.deadline_sweep <= sweeps:
-            _fail_item(pending, "no module answered in time")
+            _fail_pending_request(pending, "no module answered in time")
 
 
 def _make_too_large_error() -> ServiceError:
@@ -555,5 +560,5 @@ def _make_too_large_error() -> ServiceError:
     )
 
 
-def _fail_item(pending: PendingWorkItem, reason: str) -> None:
+def _fail_pending_request(pending: PendingWorkItem, reason: str) -> None:
     pending.outcome.resolve(PeerUnavailable(reason))

@@ -23,7 +23,7 @@ SESSION_GRACE_PERIOD_MS: Final = 30_000
 """After this long, every module should accept a session that one of them granted."""
 
 
-class DomainView(Protocol):
+class TrustedDomain(Protocol):
     """The domain according to the newest domain token that this process verified."""
 
     @property
@@ -52,7 +52,7 @@ class SessionRenewer:
     def __init__(
         self,
         identity: OperatorIdentity,
-        domain: DomainView,
+        domain: TrustedDomain,
         clock: Clock,
         randomness: Randomness,
         on_new_session: Callable[[], None],
@@ -74,7 +74,7 @@ class SessionRenewer:
             return None
         return session
 
-    def discard(self, session: Session, *, in_use: bool) -> None:
+    def handle_rejected_session(self, session: Session, *, in_use: bool) -> None:
         """Trigger the negotiation of a new session, because a security module has rejected this one.
 
         Nothing happens if the session is younger than SESSION_GRACE_PERIOD_MS and another module accepts it
@@ -125,12 +125,12 @@ class SessionRenewer:
             self._domain.domain,
             connection.greeting.result(),
             RecipientKey.generate(self._randomness),
-            self._randomness.token(NONCE_BYTES),
+            self._randomness.generate_bytes(NONCE_BYTES),
             self._clock.now(),
         )
-        response = expect_response(SessionResponse, await client.control(Negotiate(offered.hello)))
+        response = expect_response(SessionResponse, await client.send_admin_request(Negotiate(offered.hello)))
         members = {module: member.ed25519 for module, member in self._domain.state.members_by_id.items()}
-        return offered.verify_accept(response.accept, members, self._clock.now())
+        return offered.verify_response(response.accept, members, self._clock.now())
 
     async def _wait_until_due(self, session: Session) -> bool:
         """Return True when the session is due for renewal, or False as soon as it must be replaced early.
@@ -138,7 +138,7 @@ class SessionRenewer:
         It must be replaced if a module rejected it, or if its session key is encrypted under an old domain key, which
         modules will soon stop accepting.
         """
-        while (left := (session.renew_at - self._clock.now()) / 1000) > 0:
+        while (left := (session.renewal_time - self._clock.now()) / 1000) > 0:
             if self._is_outdated(session):
                 return False
             try:

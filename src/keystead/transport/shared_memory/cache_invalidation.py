@@ -23,12 +23,12 @@ class CacheVersionTable:
         self._randomness = randomness
         self._stamps: memoryview[int] = memoryview(mmap(-1, _VERSION_STAMP_COUNT * _VERSION_STAMP_BYTES)).cast("Q")
 
-    def get_stamp(self, key_or_alias: Hashable) -> int:
+    def get_cache_version(self, key_or_alias: Hashable) -> int:
         """Return the version stamp of a key or alias. A cached copy is valid only while the stamp is unchanged."""
         return self._stamps[hash(key_or_alias) % _VERSION_STAMP_COUNT]
 
     def invalidate(self, key_or_alias: Hashable) -> None:
         """Give a key or alias a new version, which invalidates the copies that this host's front ends have cached."""
         self._stamps[hash(key_or_alias) % _VERSION_STAMP_COUNT] = int.from_bytes(
-            self._randomness.token(_VERSION_STAMP_BYTES), "big"
+            self._randomness.generate_bytes(_VERSION_STAMP_BYTES), "big"
         )

@@ -16,7 +16,7 @@ MAX_REPORT_AGE_SECONDS: Final = 2.0
 """A process that has not reported for this long is ignored."""
 _FIELDS_PER_PROCESS: Final = 4
 """Connection count, CPU demand, whether the process can serve, and the time of its last report."""
-_FIELD_BYTES: Final = 8
+_BYTES_PER_SHARED_FLOAT: Final = 8
 """The CPU writes a field of this size atomically, so no lock is needed."""
 
 
@@ -26,7 +26,9 @@ class ProcessLoadTable:
     def __init__(self, count: int) -> None:
         """Allocate shared memory for ``count`` processes."""
         self.count = count
-        self.fields: memoryview[float] = memoryview(mmap(-1, _FIELDS_PER_PROCESS * _FIELD_BYTES * count)).cast("d")
+        self.fields: memoryview[float] = memoryview(
+            mmap(-1, _FIELDS_PER_PROCESS * _BYTES_PER_SHARED_FLOAT * count)
+        ).cast("d")
 
 
 class LoadBalancer:

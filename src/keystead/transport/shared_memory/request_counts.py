@@ -36,7 +36,7 @@ class SharedRequestCounts:
         self._quota_states: memoryview[float] = shared[size:].cast("d")
         """Each slot's quota state, as computed by ``core.operations.quotas``."""
 
-    def try_consume(self, quota_key: Hashable, now: float, rate: float) -> bool:
+    def try_consume_quota(self, quota_key: Hashable, now: float, rate: float) -> bool:
         """Count a request, or return False without counting it if that would exceed ``rate``."""
         if rate == inf:
             return True

@@ -6,15 +6,15 @@ import msgspec
 import pytest
 
 from keystead.admin.domain.changes import (
-    build_abandon_token_change,
-    build_discard_damaged_change,
-    build_domain_key_drop,
-    build_member_removal,
-    build_recovery_change,
+    build_change_to_abandon_token,
+    build_change_to_discard_damaged_data,
+    build_change_to_drop_domain_key,
+    build_change_to_recover_domain,
+    build_change_to_remove_member,
     find_domain_key,
 )
 from keystead.admin.domain.peers import LocalServicesClient
-from keystead.core.domain.change_request import AbandonToken, DamagedKey, DropDomainKey
+from keystead.core.domain.change_request import AbandonPendingDomainToken, DamagedKey, DropDomainKey
 from keystead.core.domain.state import (
     DEVICE_KEY_BYTES,
     DomainState,
@@ -36,7 +36,7 @@ class DomainPeers(LocalServicesClient):
         self.domain = domain
         self.silent: set[bytes] = set()
 
-    def fetch_member(self, address: str, name: str) -> Member:
+    def fetch_module_public_keys(self, address: str, name: str) -> Member:
         """Return a module that is not in the domain."""
         return msgspec.structs.replace(member(address), name=name)
 
@@ -54,7 +54,7 @@ class DomainPeers(LocalServicesClient):
         """Raise FormatError."""
         raise FormatError(address)
 
-    def find_key_damage(self, key: str) -> DamagedKey:
+    def find_damaged_parts_of_key(self, key: str) -> DamagedKey:
         """Return a damaged key, given by the last digits of its id."""
         return DamagedKey(f"arn:aws:kms:eu-central-1:111122223333:key/11111111-1111-8111-8111-{key:0>12}", (1,))
 
@@ -93,10 +93,10 @@ def test_the_loss_of_customers_keys_has_to_be_accepted(last_device: tuple[Domain
     """They are lost with the last hardware security module that has them."""
     state, last = last_device
     with pytest.raises(ForbiddenError, match="no remaining HSM has a copy of these keys"):
-        build_member_removal(state, last, lost=True)
-    assert build_member_removal(state, last, lost=True, loses_keys=True).lost
+        build_change_to_remove_member(state, last, lost=True)
+    assert build_change_to_remove_member(state, last, lost=True, loses_keys=True).lost
     other = next(one.name for one in state.members if one.name != last)
-    assert build_member_removal(state, other, lost=True).lost
+    assert build_change_to_remove_member(state, other, lost=True).lost
 
 
 def test_a_parked_member_may_have_the_last_customers_keys(
@@ -106,14 +106,14 @@ def test_a_parked_member_may_have_the_last_customers_keys(
     state, last = last_device
     peers, key = DomainPeers(domain), state.newest_key_id.hex()
     with pytest.raises(ForbiddenError, match="no remaining HSM has a copy of these keys"):
-        build_domain_key_drop(state, peers, key, [last])
-    assert len(build_domain_key_drop(state, peers, key, [last], loses_keys=True).parked) == 1
+        build_change_to_drop_domain_key(state, peers, key, [last])
+    assert len(build_change_to_drop_domain_key(state, peers, key, [last], loses_keys=True).parked) == 1
 
 
 def test_a_drop_brings_the_offers_of_all_who_stay(domain: ModuleDomain) -> None:
     """All members install the drop, and their sealing keys are renewed."""
     old = domain.with_retired_key()
-    domain.change(build_domain_key_drop(domain.state, DomainPeers(domain), old.hex()[:12], []))
+    domain.change(build_change_to_drop_domain_key(domain.state, DomainPeers(domain), old.hex()[:12], []))
     assert [one.id for one in domain.state.dropped] == [old]
     assert SealingKeyStatus.OUTSTANDING not in {holder.fate for holder in domain.state.holders}
 
@@ -138,8 +138,8 @@ def test_a_member_without_an_offer_must_be_parked_by_name(domain: ModuleDomain) 
     silent = domain.state.members[1]
     peers.silent.add(silent.id)
     with pytest.raises(FormatError, match=f"--park {silent.name}"):
-        build_domain_key_drop(domain.state, peers, old.hex(), [])
-    asked = build_domain_key_drop(domain.state, peers, old.hex(), [silent.name])
+        build_change_to_drop_domain_key(domain.state, peers, old.hex(), [])
+    asked = build_change_to_drop_domain_key(domain.state, peers, old.hex(), [silent.name])
     assert isinstance(asked, DropDomainKey)
     assert (asked.parked, len(asked.offers)) == ((silent.id,), 2)
 
@@ -147,42 +147,44 @@ def test_a_member_without_an_offer_must_be_parked_by_name(domain: ModuleDomain) 
 def test_one_who_offers_can_be_parked_all_the_same(domain: ModuleDomain) -> None:
     """The offer is not in the request."""
     old = domain.with_retired_key()
-    asked = build_domain_key_drop(domain.state, DomainPeers(domain), old.hex(), [domain.state.members[0].name])
+    asked = build_change_to_drop_domain_key(
+        domain.state, DomainPeers(domain), old.hex(), [domain.state.members[0].name]
+    )
     assert len(asked.offers) == 2
 
 
 def test_what_is_abandoned_is_the_token_in_flight_or_the_named_one(domain: ModuleDomain) -> None:
     """Lost members are named, and listed once, in order."""
     peers, state = DomainPeers(domain), domain.state
-    assert build_abandon_token_change(state, peers, None, []) == AbandonToken(bytes(32), ())
+    assert build_change_to_abandon_token(state, peers, None, []) == AbandonPendingDomainToken(bytes(32), ())
     first, second = state.members[:2]
-    asked = build_abandon_token_change(state, peers, "ab" * 32, [second.name, first.name, first.id.hex()])
-    assert asked == AbandonToken(b"\xab" * 32, (first.id, second.id))
-    assert build_abandon_token_change(state, peers, None, ["ab" * 16]) == AbandonToken(bytes(32), (b"\xab" * 16,)), (
-        "a newcomer"
-    )
-    assert build_abandon_token_change(state, peers, None, ["newcomer"]).lost == (b"\xab" * 16,)
+    asked = build_change_to_abandon_token(state, peers, "ab" * 32, [second.name, first.name, first.id.hex()])
+    assert asked == AbandonPendingDomainToken(b"\xab" * 32, (first.id, second.id))
+    assert build_change_to_abandon_token(state, peers, None, ["ab" * 16]) == AbandonPendingDomainToken(
+        bytes(32), (b"\xab" * 16,)
+    ), "a newcomer"
+    assert build_change_to_abandon_token(state, peers, None, ["newcomer"]).lost == (b"\xab" * 16,)
     with pytest.raises(FormatError, match="must be a hash in hexadecimal"):
-        build_abandon_token_change(state, peers, "a token", [])
+        build_change_to_abandon_token(state, peers, "a token", [])
     with pytest.raises(FormatError, match="no module"):
-        build_abandon_token_change(state, peers, None, ["module-9"])
+        build_change_to_abandon_token(state, peers, None, ["module-9"])
 
 
 def test_a_recovery_names_the_complete_list(domain: ModuleDomain) -> None:
     """Kept members become active, new ones are asked for their keys, and all are sorted by id."""
     peers, state = DomainPeers(domain), domain.state
     kept = msgspec.structs.replace(state.members[0], role=MemberRole.RECOVERY)
-    found = build_recovery_change(
+    found = build_change_to_recover_domain(
         msgspec.structs.replace(state, members=(kept, *state.members[1:])), peers, [kept.name], ["fresh=module-7"]
     )
     assert [one.id for one in found.members] == sorted(one.id for one in found.members)
     assert {one.name for one in found.members} == {kept.name, "fresh"}
     assert {one.role for one in found.members} == {MemberRole.ACTIVE}
     with pytest.raises(FormatError, match="NAME=ADDRESS"):
-        build_recovery_change(state, peers, [kept.name], ["fresh"])
+        build_change_to_recover_domain(state, peers, [kept.name], ["fresh"])
 
 
 def test_damaged_keys_are_named_once_and_in_order(domain: ModuleDomain) -> None:
     """The order on the command line does not matter."""
-    found = build_discard_damaged_change(DomainPeers(domain), ["2", "1", "2"])
+    found = build_change_to_discard_damaged_data(DomainPeers(domain), ["2", "1", "2"])
     assert [one.key_id[-1] for one in found.keys] == ["1", "2"]

@@ -10,7 +10,7 @@ from keystead.core.domain.change_request import SSHSIG_NAMESPACE, AddDomainKey
 from keystead.core.domain.quorum import QuorumRules
 from keystead.errors import OperatorError
 from keystead.host.system import HostDisk
-from keystead.persistence.domain_directory import publish_genesis
+from keystead.persistence.domain_directory import publish_genesis_document
 from tests.simulators.modules import publish
 from tests.simulators.parties import Parties, make_quorum_rule, person
 
@@ -66,7 +66,7 @@ def test_a_signature_says_whose_it_claims_to_be(parties: Parties, tmp_path: Path
 def published(parties: Parties, directory: Path) -> Path:
     """Publish the documents of a domain with one domain key."""
     disk = HostDisk(directory, public=True)
-    publish_genesis(disk, parties.genesis)
+    publish_genesis_document(disk, parties.genesis)
     token = parties.token(parties.request(AddDomainKey()), ADA)
     parties.follow(token)
     publish(disk, 1, token, parties.promises)

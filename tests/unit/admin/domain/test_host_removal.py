@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from keystead.admin.domain.host_removal import build_host_removal, check_removal_request_size
+from keystead.admin.domain.host_removal import build_change_to_remove_hosts, check_removal_request_size
 from keystead.core.domain import change_request
 from keystead.core.domain.change_preview import preview_change
 from keystead.core.domain.change_request import (
@@ -64,7 +64,9 @@ class Domain:
         self.changes.append(change)
 
     def build(self, *hosts: str, also: tuple[str, ...] = (), lost: bool = False) -> change_request.RemoveHost:
-        return build_host_removal(self.state, build_host_history(self.genesis, self.changes), hosts, also, lost=lost)
+        return build_change_to_remove_hosts(
+            self.state, build_host_history(self.genesis, self.changes), hosts, also, lost=lost
+        )
 
     def list_warnings(self, change: DomainChange) -> list[str]:
         preview = preview_change(self.state, self.request(change), build_host_history(self.genesis, self.changes))

@@ -18,7 +18,7 @@ from keystead.core.domain.state import Operator, Permission
 from keystead.core.domain.succession import verify_request
 from keystead.host.system import HostDisk
 from keystead.host.terminal import ExitStatus
-from keystead.persistence.domain_directory import publish_genesis
+from keystead.persistence.domain_directory import publish_genesis_document
 from keystead.primitives.openssh import OperatorKey
 from tests.simulators.parties import Parties, Person, make_quorum_rule
 
@@ -51,14 +51,14 @@ def parties(keys: Path) -> Parties:
     people = []
     for name in NAMES:
         key = OperatorKey.load((keys / name).read_bytes(), name)
-        people.append(Person(key, Operator.from_public_key(name, key.public, frozenset({Permission.GOVERN}))))
+        people.append(Person(key, Operator.from_public_key(name, key.public_key, frozenset({Permission.GOVERN}))))
     return Parties(people, ("module-1",), QuorumRules(make_quorum_rule(2, *people)))
 
 
 @pytest.fixture
 def copied(parties: Parties, tmp_path: Path) -> list[object]:
     """Return the options for the copied documents."""
-    publish_genesis(HostDisk(tmp_path / "domain", public=True), parties.genesis)
+    publish_genesis_document(HostDisk(tmp_path / "domain", public=True), parties.genesis)
     return ["--domain-directory", tmp_path / "domain", "--domain", parties.state.domain.hex()]
 
 

@@ -16,7 +16,7 @@ from keystead.core.domain.state import derive_operator_id
 from keystead.errors import SignatureError
 from keystead.host.system import HostClock, HostDisk
 from keystead.host.terminal import ExitStatus
-from keystead.persistence.domain_directory import publish_genesis
+from keystead.persistence.domain_directory import publish_genesis_document
 from keystead.primitives.openssh import build_signed_data, encode_sshsig
 from tests.simulators.modules import publish
 from tests.simulators.parties import Parties, make_quorum_rule, person
@@ -39,7 +39,7 @@ class RequestHandler:
         self.device = FidoDevice(1)
         self.parties = Parties([ADA], ("module-1",), QuorumRules(make_quorum_rule(1, ADA)))
         self.disk = HostDisk(folder / "domain", public=True)
-        publish_genesis(self.disk, self.parties.genesis)
+        publish_genesis_document(self.disk, self.parties.genesis)
         self.copied = ("--domain-directory", folder / "domain", "--domain", self.parties.state.domain.hex())
         (folder / "ada").write_bytes(ADA.key.dump())
         self.public.write_text(f"{self.device.public.to_line('fay')}\n")

@@ -108,7 +108,7 @@ def test_a_role_that_ends_at_once_is_started_less_and_less_often(
             return self.returncode
 
     class Unjittered(SystemRandomness):
-        def token(self, size: int) -> bytes:
+        def generate_bytes(self, size: int) -> bytes:
             return bytes(size)
 
     starts: list[float] = []

@@ -13,16 +13,16 @@ from keystead.core.ports import Buffer
 from keystead.host.data_directory import DOMAIN_DIRECTORY, DataDirectory, list_region_directories
 from keystead.host.plan import ProcessSpec, StartupPlan
 from keystead.host.service_names import (
-    COORDINATOR,
+    COORDINATOR_SERVICE,
     DEFAULT_MODULES,
     format_socket_address,
     locate_pinned_domain_id_file,
 )
 from keystead.host.system import HostClock, HostDisk
 from keystead.identifiers import DomainId
-from keystead.persistence.domain_directory import GENESIS_FILE, DomainDocuments
+from keystead.persistence.domain_directory import GENESIS_FILE, DomainTokenFiles
 from keystead.services.coordinator.installation.coordinator import Coordinator
-from keystead.services.coordinator.installation.installer import Installer
+from keystead.services.coordinator.installation.installer import DomainTokenInstaller
 from keystead.services.coordinator.installation.ledger import DomainTokenChain
 from keystead.services.coordinator.server import OperatorConnection, RequestHandler
 from keystead.services.security_module.server import ModuleHandler
@@ -67,7 +67,7 @@ class BusyHost:
         """Start a role."""
         process = SimProcess(service.name, self.loop)
         node = self.network.of(process)
-        if service.name == COORDINATOR:
+        if service.name == COORDINATOR_SERVICE:
             process.start(self._held(service, self._coordinate(process)))
             return
         (host,) = [host for host in self.domain.hosts if host.name == service.name]
@@ -84,19 +84,20 @@ class BusyHost:
         encoded = HostDisk(DOMAIN_DIRECTORY).read(GENESIS_FILE)
         assert encoded is not None
         ledger = DomainTokenChain(encoded, genesis.verify_genesis(encoded).domain_id)
-        documents, clock = DomainDocuments(HostDisk(DOMAIN_DIRECTORY, public=True)), self.domain.clock
+        documents, clock = DomainTokenFiles(HostDisk(DOMAIN_DIRECTORY, public=True)), self.domain.clock
         coordinator = Coordinator(
             ledger, MemoryTokenRepository(), MemoryKeyRepository(), documents, clock, lambda *_, **__: None
         )
         node, dice = self.network.of(process), SeededRandomness(1, "couriers")
         installers = [
-            Installer(coordinator, node, format_socket_address(name), clock, dice, lambda *_, **__: None)
+            DomainTokenInstaller(coordinator, node, format_socket_address(name), clock, dice, lambda *_, **__: None)
             for name in DEFAULT_MODULES
         ]
         for installer in installers:
             process.start(installer.run())
         await node.listen(
-            format_socket_address(COORDINATOR), lambda: OperatorConnection(RequestHandler(coordinator, installers))
+            format_socket_address(COORDINATOR_SERVICE),
+            lambda: OperatorConnection(RequestHandler(coordinator, installers)),
         )
 
 
@@ -122,7 +123,7 @@ def test_a_first_start_waits_for_processes_that_are_held(tmp_path: Path, monkeyp
         host = BusyHost()
         supervisor = host.network.of(SimProcess("supervisor", host.loop))
         founded = await run_first_start(plan, place, host, supervisor, SeededRandomness(1, "supervisor"))
-        assert host.held == {*DEFAULT_MODULES, COORDINATOR}
+        assert host.held == {*DEFAULT_MODULES, COORDINATOR_SERVICE}
         for module in host.domain.hosts:
             assert module.module.is_in_service
             assert module.module.membership.installed_domain.state.domain.hex() == founded.domain

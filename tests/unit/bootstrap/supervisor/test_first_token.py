@@ -8,7 +8,7 @@ from keystead.core.protocols import coordination
 from keystead.services.coordinator.standby import ForwardedConnection
 from keystead.transport.unix import UnixNetwork
 
-REQUEST = coordination.InstallTokenRequest(b"token", bytes(16), bytes(64))
+REQUEST = coordination.InstallDomainTokenRequest(b"token", bytes(16), bytes(64))
 
 
 class Leader(ChannelHandler):
@@ -43,4 +43,4 @@ def test_the_first_token_is_sent_again_if_the_coordinator_was_still_a_standby(tm
             await listener.close()
 
     asyncio.run(scenario())
-    assert requests == [REQUEST, coordination.AwaitInstallationRequest(1)]
+    assert requests == [REQUEST, coordination.WaitForDomainVersionRequest(1)]

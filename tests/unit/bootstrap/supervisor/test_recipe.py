@@ -8,7 +8,7 @@ from keystead.bootstrap.supervisor import main
 from keystead.bootstrap.supervisor.main import format_ready_banner
 from keystead.host.endpoint import RootCredentials
 from keystead.host.plan import StartupPlan, StoragePlan
-from keystead.host.weed import SeaweedFsBuild
+from keystead.host.seaweedfs_executable import SeaweedFsBuild
 
 PLAN = StartupPlan(
     data="/data",

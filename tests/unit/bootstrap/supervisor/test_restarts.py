@@ -2,8 +2,8 @@
 
 from keystead.bootstrap.supervisor.children import (
     INITIAL_RESTART_DELAY_SECONDS,
-    MAX_FAILED_START_RETRY_DELAY_SECONDS,
     MAX_RESTART_DELAY_SECONDS,
+    MAX_STARTUP_BACKOFF_SECONDS,
     STABLE_UPTIME_SECONDS,
     create_restart_backoff,
 )
@@ -20,8 +20,8 @@ def test_a_process_that_does_not_come_up_is_left_alone_for_longer_each_time() ->
         8 * INITIAL_RESTART_DELAY_SECONDS,
     ]
     assert waits[-2:] == [MAX_RESTART_DELAY_SECONDS, MAX_RESTART_DELAY_SECONDS]
-    assert [restarts.next_delay(0, MAX_FAILED_START_RETRY_DELAY_SECONDS) for _ in range(5)][-2:] == [
-        MAX_FAILED_START_RETRY_DELAY_SECONDS
+    assert [restarts.next_delay(0, MAX_STARTUP_BACKOFF_SECONDS) for _ in range(5)][-2:] == [
+        MAX_STARTUP_BACKOFF_SECONDS
     ] * 2
 
 

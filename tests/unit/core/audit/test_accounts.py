@@ -7,19 +7,19 @@ from msgspec.structs import replace
 from keystead.core.audit.accounts import AccountHashChainTracker
 from keystead.core.audit.blocks import (
     ACCOUNT_RECORDS_CODEC,
-    EMPTY_ACCOUNT_CHAIN_END,
-    AccountBlock,
+    HEAD_OF_EMPTY_HASH_CHAIN,
     AccountHashChainHead,
     AuditRecord,
     RecordBlock,
+    RecordsByAccountBlock,
     compute_account_digest,
     encode_audited_claims,
 )
 from keystead.core.audit.events import build_cloudtrail_event
-from keystead.core.audit.reading import TrailReader, is_self_contained, iter_entries
+from keystead.core.audit.reading import TrailReader, can_verify_file_on_its_own, iter_entries
 from keystead.core.audit.writing import AuditTrail
 from keystead.core.format_level import PermittedFormatLevel
-from keystead.core.protocols.proof import decode_shared_claims
+from keystead.core.protocols.proof import decode_caller_claims
 from keystead.errors import NeedsHigherLevel, OperatorError
 from keystead.identifiers import key_arn
 from tests.simulators.audit_trails import (
@@ -72,7 +72,7 @@ def test_a_use_concerns_the_caller_and_who_owns_a_key() -> None:
     assert {account: end.uses for account, end in reader.accounts.items()} == {ACCOUNT: 4, OTHER: 2}
     assert (trail.get_account_chain_head(OTHER), trail.get_account_chain_head("000000000000")) == (
         reader.accounts[OTHER],
-        EMPTY_ACCOUNT_CHAIN_END,
+        HEAD_OF_EMPTY_HASH_CHAIN,
     )
 
 
@@ -83,7 +83,7 @@ def test_each_account_gets_only_what_concerns_it() -> None:
     stranger = (encode_audited_claims(replace(ROOT_CLAIMS, account=OTHER, context={"aws:sourceip": "192.0.2.9"})),)
     frame = RecordBlock(first.time, first.standings + stranger, first.keys + second.keys, (*first.uses, use))
     block = AccountHashChainTracker(2, {}).build_block(frame)
-    assert isinstance(block, AccountBlock)
+    assert isinstance(block, RecordsByAccountBlock)
     mine, theirs = block.accounts
     assert [text in mine for text in (b"192.0.2.1", b"192.0.2.9", b"their", OTHER.encode())] == [True] + [False] * 3
     assert [text in theirs for text in (b"192.0.2.9", b"192.0.2.1", KEY_ARN.encode())] == [True, False, False]
@@ -97,9 +97,9 @@ def test_owners_of_keys_learn_no_names_of_others() -> None:
         (make_session_claims("admin", "eve"), "AROAEXAMPLE:eve"),
     ):
         block = AccountHashChainTracker(2, {}).build_block(make_audit_block(1, keys=(THEIRS,), standing=caller))
-        assert isinstance(block, AccountBlock)
+        assert isinstance(block, RecordsByAccountBlock)
         mine, theirs = (next(iter_entries(ID, ACCOUNT_RECORDS_CODEC.decode(one))) for one in block.accounts)
-        assert mine.standing == decode_shared_claims(encode_audited_claims(caller))
+        assert mine.standing == decode_caller_claims(encode_audited_claims(caller))
         identity = build_cloudtrail_event(theirs).user_identity
         assert (identity.type, identity.principal_id, identity.account_id) == ("AWSAccount", told, ACCOUNT)
         assert {identity.arn, identity.user_name, identity.session_context} == {UNSET}
@@ -110,8 +110,8 @@ def test_long_uses_are_split() -> None:
     chains, text = AccountHashChainTracker(2, {}), "a" * 8000
     uses = tuple([AuditRecord(bytes(16), 0, (0,), ({"": text},), "") for _ in range(300)])
     block = chains.build_block(RecordBlock(1, make_audit_block(1).standings, (KEY_ARN,), uses))
-    assert isinstance(block, AccountBlock)
-    before = EMPTY_ACCOUNT_CHAIN_END
+    assert isinstance(block, RecordsByAccountBlock)
+    before = HEAD_OF_EMPTY_HASH_CHAIN
     for encoded in block.accounts:
         piece = ACCOUNT_RECORDS_CODEC.decode(encoded)
         assert (piece.before, len(encoded) <= 2**20) == (before, True)
@@ -141,9 +141,9 @@ def test_a_trail_that_began_long_ago_says_since_when_accounts_are_apart() -> Non
     for number in (1, 2):
         AuditTrail(log, SIGNING, permitted(2)).record(make_audit_block(number, time=number))
     trail = started(log)
-    assert (trail.get_account_chain_head(ACCOUNT), trail.per_account_chains_start_time) == (EMPTY_ACCOUNT_CHAIN_END, 3)
+    assert (trail.get_account_chain_head(ACCOUNT), trail.separated_by_account_since) == (HEAD_OF_EMPTY_HASH_CHAIN, 3)
     trail.record(make_audit_block(3))
-    assert (started(log).per_account_chains_start_time, read(log)[0].accounts[ACCOUNT].uses) == (3, 1)
+    assert (started(log).separated_by_account_since, read(log)[0].accounts[ACCOUNT].uses) == (3, 1)
 
 
 def test_no_end_is_stated_before_the_upgrade_is_finished() -> None:
@@ -160,16 +160,16 @@ def test_a_list_of_many_accounts_is_not_in_every_part() -> None:
             make_audit_block(number, keys=(), contexts=(), standing=replace(ROOT_CLAIMS, account=f"{number:012}"))
         )
     for number in range(10):
-        trail.rotate_file_if_older(2**53)
+        trail.rotate_file_if_started_before(2**53)
         trail.record(make_audit_block(number))
-    lists = [part for part in log.files if is_self_contained(log.read(part, 0, 4096))]
+    lists = [part for part in log.files if can_verify_file_on_its_own(log.read(part, 0, 4096))]
     assert lists == [1, 2]
     assert [trail.is_file_needed_for_restart(part) for part in (1, 2, 11)] == [False, True, True]
     again = started(log)
     assert again.get_account_chain_head(ACCOUNT) == trail.get_account_chain_head(ACCOUNT)
     assert [again.is_file_needed_for_restart(part) for part in (1, 2)] == [False, True]
     again.record(make_audit_block(1))
-    assert is_self_contained(log.read(12))
+    assert can_verify_file_on_its_own(log.read(12))
     assert again.is_file_needed_for_restart(12) > again.is_file_needed_for_restart(11)
     assert read(log, 5)[0].accounts[ACCOUNT] == again.get_account_chain_head(ACCOUNT)
     del log.files[12], log.files[6]

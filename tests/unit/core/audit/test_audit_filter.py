@@ -5,7 +5,7 @@ from collections.abc import Mapping
 import pytest
 
 from keystead.core.audit.reading import AuditEntry, AuditFilter
-from keystead.core.protocols.proof import SharedClaims, decode_shared_claims
+from keystead.core.protocols.proof import CallerClaims, decode_caller_claims
 from keystead.identifiers import ModuleId
 from tests.simulators.audit_trails import (
     ACCOUNT,
@@ -18,11 +18,11 @@ from tests.simulators.audit_trails import (
 from tests.simulators.parties import FIXED_NOW_MS
 
 
-def entry(number: int, standing: SharedClaims, *keys: str, code: str = "") -> AuditEntry:
+def entry(number: int, standing: CallerClaims, *keys: str, code: str = "") -> AuditEntry:
     """Return an entry as a reader does."""
     block = make_audit_block(number, standing=standing, keys=keys, code=code)
     return AuditEntry(
-        number, block.time, ModuleId(bytes(16)), decode_shared_claims(block.standings[0]), keys, block.uses[0]
+        number, block.time, ModuleId(bytes(16)), decode_caller_claims(block.standings[0]), keys, block.uses[0]
     )
 
 

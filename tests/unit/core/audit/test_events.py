@@ -16,7 +16,7 @@ from keystead.core.audit.identity_events import (
 )
 from keystead.core.audit.reading import TrailReader
 from keystead.core.audit.writing import AuditTrail
-from keystead.core.protocols.proof import SharedClaims
+from keystead.core.protocols.proof import CallerClaims
 from tests.simulators.audit_trails import (
     ACCOUNT,
     KEY_ARN,
@@ -101,7 +101,7 @@ def test_who_has_no_arn_is_named_as_well_as_possible() -> None:
     assert person == {"type": "WebIdentityUser", "principalId": subject, "userName": "pod:a"}
 
 
-WHO: Mapping[str, tuple[SharedClaims, dict[str, Any]]] = {
+WHO: Mapping[str, tuple[CallerClaims, dict[str, Any]]] = {
     "a user has a name": (
         make_user_claims("path/ada"),
         {
@@ -153,7 +153,7 @@ def test_reencrypt_has_two_encryption_contexts() -> None:
 
 def test_unusual_entries_can_be_converted() -> None:
     """Whatever a forged trail contains, its reader can see it."""
-    strange = SharedClaims("nobody", "", "nowhere", "Nothing", ROOT_CLAIMS.audience, {})
+    strange = CallerClaims("nobody", "", "nowhere", "Nothing", ROOT_CLAIMS.audience, {})
     event = told(make_audit_block(1, standing=strange, keys=("no key",)))
     assert event["resources"] == [{"accountId": "", "ARN": "no key", "type": "AWS::KMS::Key"}]
     assert "readOnly" not in event

@@ -6,13 +6,13 @@ from keystead.core.audit.blocks import INITIAL_CHAIN_DIGEST, ModuleAuditFileHead
 from keystead.core.audit.reading import TrailReader
 from keystead.core.audit.writing import AuditTrail
 from keystead.errors import FormatError, TrailBroken
-from keystead.primitives.labels import Label
+from keystead.primitives.labels import DomainSeparationLabel
 from tests.simulators.audit_trails import make_audit_block
 from tests.simulators.parties import module
 from tests.simulators.simulated_host import MemoryLog
 
 SIGNING = module("module-1").signing
-OWN = SIGNING.derive_mac(Label.AUDIT_TRAIL_TAG)
+OWN = SIGNING.derive_mac(DomainSeparationLabel.AUDIT_TRAIL_TAG)
 SECTOR = 512
 
 
@@ -119,7 +119,7 @@ def test_complete_blocks_after_the_last_digest_are_refused(log: MemoryLog) -> No
 
 def begun(part: int = 1, previous: bytes = INITIAL_CHAIN_DIGEST, by: str = "module-1") -> ModuleAuditFileHeader:
     """Return the header of a part without earlier uses."""
-    public = module(by).signing.public
+    public = module(by).signing.public_key
     return ModuleAuditFileHeader(1, public.ed25519, public.mldsa65, part, 0, previous)
 
 

@@ -4,7 +4,7 @@ from msgspec.structs import replace
 
 from keystead.core.audit.blocks import AuditRecord
 from keystead.core.audit.reading import AuditEntry
-from keystead.core.audit.usage import HOUR_MS, UsageGroup, count_usage
+from keystead.core.audit.usage import HOUR_MS, KeyUsageDimensions, count_usage
 from keystead.core.protocols.aws_json.extension import ENCRYPT_BATCH_OPERATION
 from keystead.core.protocols.proof import VIA_SERVICE_CONDITION_KEY
 from keystead.identifiers import ModuleId
@@ -37,11 +37,11 @@ def test_uses_are_counted_by_what_they_have_in_common():
         ]
     )
     assert {group: (counts.uses, counts.failed) for group, counts in found.items()} == {
-        UsageGroup(0, ACCOUNT, KEY_ARN, "", "Encrypt"): (3, 1),
-        UsageGroup(HOUR_MS, ACCOUNT, KEY_ARN, "", "Encrypt"): (1, 0),
-        UsageGroup(0, ACCOUNT, KEY_ARN, SERVICE, "Decrypt"): (1, 0),
-        UsageGroup(0, ACCOUNT, OTHER_KEY_ARN, "", "Encrypt"): (1, 0),
-        UsageGroup(0, ACCOUNT, "", "", "Encrypt"): (1, 0),
+        KeyUsageDimensions(0, ACCOUNT, KEY_ARN, "", "Encrypt"): (3, 1),
+        KeyUsageDimensions(HOUR_MS, ACCOUNT, KEY_ARN, "", "Encrypt"): (1, 0),
+        KeyUsageDimensions(0, ACCOUNT, KEY_ARN, SERVICE, "Decrypt"): (1, 0),
+        KeyUsageDimensions(0, ACCOUNT, OTHER_KEY_ARN, "", "Encrypt"): (1, 0),
+        KeyUsageDimensions(0, ACCOUNT, "", "", "Encrypt"): (1, 0),
     }
 
 

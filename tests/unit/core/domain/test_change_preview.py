@@ -16,16 +16,14 @@ from keystead.core.domain.change_preview import (
 from keystead.core.domain.change_request import (
     APPROVED_REQUEST_CODEC,
     REQUEST_KINDS,
-    AbandonToken,
+    AbandonPendingDomainToken,
     AddDomainKey,
     AddHost,
     AddMember,
     AddOperator,
     ApprovedRequest,
     ChangeParameters,
-    ChangePlacement,
     ChangeRequest,
-    ChangeRules,
     DamagedKey,
     DiscardDamagedKeys,
     DomainChange,
@@ -34,9 +32,11 @@ from keystead.core.domain.change_request import (
     RemoveHost,
     RemoveMember,
     RemoveOperator,
+    ReplaceDomainAttributes,
+    ReplaceQuorumRules,
     RetireDomainKey,
 )
-from keystead.core.domain.placement import Placement, PlacementAttributes
+from keystead.core.domain.placement import DomainAttributes, ModuleOrOperatorAttributes
 from keystead.core.domain.quorum import QuorumRules
 from keystead.core.domain.state import DomainSettings, Operator, Permission
 from keystead.errors import RemovedOperator, RequestExpired, StateMismatch, UnknownOperator, WrongPredecessor
@@ -92,12 +92,12 @@ def titles(found: ChangePreview) -> list[str]:
 def operator(*permissions: Permission, of: OperatorKey | None = None) -> Operator:
     """Return a new operator, or one with this existing key."""
     key = of or OperatorKey.generate(SeededRandomness(3, "dee"), "dee")
-    return Operator.from_public_key(key.comment, key.public, frozenset(permissions))
+    return Operator.from_public_key(key.comment, key.public_key, frozenset(permissions))
 
 
 def test_changed_rules_are_shown_before_and_after(parties: Parties) -> None:
     """The preview shows the removed and added lines, and warns of a weaker quorum."""
-    found = shown(parties, ChangeRules(QuorumRules(make_quorum_rule(1, ADA, BEN))))
+    found = shown(parties, ReplaceQuorumRules(QuorumRules(make_quorum_rule(1, ADA, BEN))))
     (section,) = found.sections
     assert section.title == "rules"
     assert section.removed == ("constitutional: 2 of (ada, ben, cy)",)
@@ -152,8 +152,8 @@ SHOWN = {
     ),
     "parameters": (lambda _: ChangeParameters(DomainSettings(retirement_ms=1_000)), ["parameters"], ["less time"]),
     "attributes": (
-        lambda parties: ChangePlacement(
-            Placement(parties=(PlacementAttributes(first(parties), ("place=frankfurt",)),))
+        lambda parties: ReplaceDomainAttributes(
+            DomainAttributes(parties=(ModuleOrOperatorAttributes(first(parties), ("place=frankfurt",)),))
         ),
         ["placement"],
         ["confirm these attributes"],
@@ -163,9 +163,9 @@ SHOWN = {
         [],
         ["cannot be undone", f"versions 1, 3 of {ARN}1", f"all of {ARN}2"],
     ),
-    "an abandoned token": (lambda _: AbandonToken(bytes(32), ()), [], ["cannot be undone"]),
+    "an abandoned token": (lambda _: AbandonPendingDomainToken(bytes(32), ()), [], ["cannot be undone"]),
     "an abandoned token that a lost member may have": (
-        lambda parties: AbandonToken(bytes(32), (first(parties),)),
+        lambda parties: AbandonPendingDomainToken(bytes(32), (first(parties),)),
         [],
         ["cannot be undone", "will never run again: module-"],
     ),
@@ -187,7 +187,7 @@ def test_each_kind_of_change_shows_the_affected_sections_and_warnings(
 def test_rules_that_forgive_no_lost_key_are_a_warning(parties: Parties) -> None:
     """Before they are signed, and for as long as they hold."""
     assert list_lockout_warnings(parties.state) == ()
-    strict = ChangeRules(QuorumRules(make_quorum_rule(2, ADA, BEN)))
+    strict = ReplaceQuorumRules(QuorumRules(make_quorum_rule(2, ADA, BEN)))
     assert "if the key of ada or ben is lost" in shown(parties, strict).warnings[-1]
     parties.follow(parties.token(parties.request(strict), ADA, BEN))
     assert "if the key of ada or ben is lost" in list_lockout_warnings(parties.state)[0]
@@ -214,13 +214,16 @@ def test_a_drop_warns_about_recovery_members(recovery: list[str]) -> None:
 def test_demands_are_shown_with_what_they_mean(parties: Parties) -> None:
     """For keys that exist already when one is made, and for customers when it is given up."""
     here = ("place=frankfurt",)
-    everybody = tuple(PlacementAttributes(one.id, here) for one in parties.state.members)
-    demanding = ChangePlacement(Placement(required_of_modules=here, parties=everybody))
+    everybody = tuple(ModuleOrOperatorAttributes(one.id, here) for one in parties.state.members)
+    demanding = ReplaceDomainAttributes(DomainAttributes(required_of_modules=here, parties=everybody))
     found = shown(parties, demanding)
     assert found.sections[0].added[0] == "every module has place=frankfurt"
     assert "rotate these" in found.warnings[1]
     parties.follow(parties.token(parties.request(demanding), ADA, CY))
-    assert "ask for place=frankfurt refuse their keys" in shown(parties, ChangePlacement(Placement())).warnings[1]
+    assert (
+        "ask for place=frankfurt refuse their keys"
+        in shown(parties, ReplaceDomainAttributes(DomainAttributes())).warnings[1]
+    )
 
 
 def test_an_inapplicable_request_has_no_preview(parties: Parties) -> None:
@@ -270,15 +273,15 @@ def test_progress_names_missing_operators_until_there_is_a_quorum(parties: Parti
 
 def test_new_rules_need_their_own_quorum_as_well(parties: Parties) -> None:
     """Operators who govern after the change must sign, too."""
-    change = ChangeRules(QuorumRules(make_quorum_rule(3, *PEOPLE)))
+    change = ReplaceQuorumRules(QuorumRules(make_quorum_rule(3, *PEOPLE)))
     assert not stands(parties, change, ADA, BEN).has_quorum
     assert stands(parties, change, ADA, BEN, CY).has_quorum
 
 
 def test_an_abandonment_needs_only_the_current_rule(parties: Parties) -> None:
     """It does not change the state."""
-    assert stands(parties, AbandonToken(bytes(32), ()), ADA, BEN).has_quorum
-    assert not stands(parties, AbandonToken(bytes(32), ()), ADA).has_quorum
+    assert stands(parties, AbandonPendingDomainToken(bytes(32), ()), ADA, BEN).has_quorum
+    assert not stands(parties, AbandonPendingDomainToken(bytes(32), ()), ADA).has_quorum
 
 
 def test_progress_rejects_requests_that_modules_would_refuse(parties: Parties) -> None:
@@ -290,7 +293,9 @@ def test_progress_rejects_requests_that_modules_would_refuse(parties: Parties) -
         stands(parties, AddDomainKey(), ADA, BEN, predecessor=bytes(32))
     with pytest.raises(RequestExpired):
         stands(parties, AddDomainKey(), ADA, BEN, now=ONE_HOUR_LATER_MS + 1)
-    parties.follow(parties.token(parties.request(ChangeRules(QuorumRules(make_quorum_rule(2, ADA, BEN)))), ADA, BEN))
+    parties.follow(
+        parties.token(parties.request(ReplaceQuorumRules(QuorumRules(make_quorum_rule(2, ADA, BEN)))), ADA, BEN)
+    )
     parties.follow(parties.token(parties.request(RemoveOperator(CY.operator.id)), ADA, BEN))
     with pytest.raises(RemovedOperator):
         stands(parties, AddDomainKey(), ADA, CY)

@@ -10,7 +10,7 @@ from keystead.core.domain import change_request, offer
 from keystead.core.domain import holders as destruction
 from keystead.core.domain.change_preview import preview_change
 from keystead.core.domain.change_request import (
-    AbandonToken,
+    AbandonPendingDomainToken,
     AddDomainKey,
     AddMember,
     ChangeParameters,
@@ -18,7 +18,7 @@ from keystead.core.domain.change_request import (
     DiscardDamagedKeys,
     DomainChange,
     DropDomainKey,
-    RecordSealingKeyDestruction,
+    MarkSealingKeysDestroyed,
     RecoverDomain,
     ReinstateDomainKey,
     RemoveMember,
@@ -26,7 +26,7 @@ from keystead.core.domain.change_request import (
     RetireDomainKey,
 )
 from keystead.core.domain.changes import apply_change, derive_domain_key_id
-from keystead.core.domain.promise import get_members_that_must_promise_install
+from keystead.core.domain.promise import get_members_needed_to_install_token
 from keystead.core.domain.quorum import QuorumRules
 from keystead.core.domain.state import (
     DEVICE_KEY_BYTES,
@@ -78,7 +78,7 @@ def old_key(parties: Parties) -> DomainKeyId:
 
 def fresh_key() -> bytes:
     """Return a new public sealing key."""
-    return RecipientKey.generate(SeededRandomness(next(_numbers), "fresh")).public
+    return RecipientKey.generate(SeededRandomness(next(_numbers), "fresh")).public_key
 
 
 def offer_of(parties: Parties, name: str, **changed: object) -> bytes:
@@ -93,7 +93,7 @@ def offer_of(parties: Parties, name: str, **changed: object) -> bytes:
         "member": module(name).id,
         "key": module(name).signing,
     }
-    return offer.CODEC.encode(offer.sign_proposed_sealing_key(**fields | changed))  # type: ignore[arg-type]
+    return offer.PROPOSED_SEALING_KEY_CODEC.encode(offer.sign_proposed_sealing_key(**fields | changed))  # type: ignore[arg-type]
 
 
 def offers_of(parties: Parties, *names: str) -> tuple[bytes, ...]:
@@ -147,19 +147,21 @@ def test_a_drop_renews_the_sealing_keys_of_remaining_members(parties: Parties) -
     state = successor.state
     assert [entry.id for entry in state.domain_keys] == [parties.state.newest_key_id]
     assert [(one.id, one.added_version, one.dropped_version) for one in state.dropped] == [(dropped, 1, version)]
-    assert {one.sealing for one in state.members} == {offer.CODEC.decode(one).sealing for one in offers}
+    assert {one.sealing for one in state.members} == {
+        offer.PROPOSED_SEALING_KEY_CODEC.decode(one).sealing for one in offers
+    }
     assert {one.slot for one in state.members} == {RootSecretStorageKind.PKCS11}
     former = [one for one in state.holders if one.until == version]
     assert [one.fate for one in former] == [SealingKeyStatus.RENEWED] * 3
-    assert set(state.list_sealing_keys_for_domain_key(dropped)) == set(former)
-    assert set(state.list_sealing_keys_for_domain_key(parties.state.newest_key_id)) == set(state.holders)
+    assert set(state.list_recipients_of_domain_key(dropped)) == set(former)
+    assert set(state.list_recipients_of_domain_key(parties.state.newest_key_id)) == set(state.holders)
 
 
 def test_a_former_member_does_not_hold_later_domain_keys(parties: Parties) -> None:
     """Shredding under a later domain key does not wait for it."""
     change(parties, RemoveMember(module("module-3").id))
     change(parties, AddDomainKey())
-    held = {one.module for one in parties.state.list_sealing_keys_for_domain_key(parties.state.newest_key_id)}
+    held = {one.module for one in parties.state.list_recipients_of_domain_key(parties.state.newest_key_id)}
     assert held == {module(name).id for name in NAMES[:2]}
 
 
@@ -178,7 +180,7 @@ def test_a_recovery_member_may_lack_an_offer(parties: Parties) -> None:
     change(parties, AddMember(recovery("module-4")))
     request = parties.request(DropDomainKey(dropped, offers_of(parties, *NAMES), ()))
     state = parties.verify_successor(parties.token(request, ADA)).state
-    held = [one for one in state.list_sealing_keys_for_domain_key(dropped) if one.fate is not SealingKeyStatus.RENEWED]
+    held = [one for one in state.list_recipients_of_domain_key(dropped) if one.fate is not SealingKeyStatus.RENEWED]
     assert [(one.module, one.fate) for one in held] == [(module("module-4").id, SealingKeyStatus.HOLDS)]
 
 
@@ -190,7 +192,7 @@ def test_a_recovery_members_former_key_is_outstanding_until_it_attests(parties: 
     attested = destruction.sign_destruction_attestation(
         parties.state.domain, parties.state.version, module("module-4").signing
     )
-    change(parties, RecordSealingKeyDestruction(destruction.CODEC.encode(attested)))
+    change(parties, MarkSealingKeysDestroyed(destruction.KEY_DESTRUCTION_ATTESTATION_CODEC.encode(attested)))
     assert fates(parties, "module-4") == [SealingKeyStatus.DESTROYED, SealingKeyStatus.HOLDS]
 
 
@@ -216,7 +218,7 @@ def test_an_attestation_covers_keys_up_to_its_version(parties: Parties) -> None:
     attested = destruction.sign_destruction_attestation(
         parties.state.domain, parties.state.version, module("module-2").signing
     )
-    word = RecordSealingKeyDestruction(destruction.CODEC.encode(attested))
+    word = MarkSealingKeysDestroyed(destruction.KEY_DESTRUCTION_ATTESTATION_CODEC.encode(attested))
     change(parties, word)
     change(parties, AddMember(msgspec.structs.replace(member("module-2"), sealing=fresh_key())))
     change(parties, RemoveMember(module("module-2").id))
@@ -252,7 +254,7 @@ def test_a_recovery_continues_with_the_named_members(parties: Parties) -> None:
     request = parties.request(RecoverDomain(in_order(member("module-4"), new)))
     successor = parties.verify_successor(parties.token(request, ADA, by="module-4"))
     state = successor.state
-    assert get_members_that_must_promise_install(before, successor) == {module("module-4").id}
+    assert get_members_needed_to_install_token(before, successor) == {module("module-4").id}
     assert {one.name for one in state.members} == {"module-4", "new"}
     listed = {module("module-4").id, module("module-5").id}
     assert {one.fate for one in state.holders if one.module not in listed} == {SealingKeyStatus.OUTSTANDING}
@@ -264,7 +266,7 @@ def test_recovery_members_need_not_promise(parties: Parties) -> None:
     change(parties, AddMember(recovery("module-4")))
     before = parties.state
     successor = parties.verify_successor(parties.token(parties.request(AddDomainKey()), ADA))
-    assert get_members_that_must_promise_install(before, successor) == {module(name).id for name in NAMES}
+    assert get_members_needed_to_install_token(before, successor) == {module(name).id for name in NAMES}
 
 
 def test_parameters_are_replaced(parties: Parties) -> None:
@@ -343,7 +345,7 @@ WRONG: dict[str, tuple[str, Callable[[Parties], DomainChange]]] = {
         "already used",
         lambda one: RenewSealingKey(offer_of(one, NAMES[0], sealing=member(NAMES[1]).sealing)),
     ),
-    "abandoning as a token": ("does not change the domain", lambda _: AbandonToken(bytes(32), ())),
+    "abandoning as a token": ("does not change the domain", lambda _: AbandonPendingDomainToken(bytes(32), ())),
     "discarding as a token": (
         "does not change the domain",
         lambda _: DiscardDamagedKeys(
@@ -378,17 +380,19 @@ WRONG: dict[str, tuple[str, Callable[[Parties], DomainChange]]] = {
     "an attestation of a version to come": ("future version", lambda one: _attested(one, "module-1", 99)),
     "an attestation for another domain": (
         "another domain",
-        lambda _: RecordSealingKeyDestruction(
-            destruction.CODEC.encode(destruction.sign_destruction_attestation(bytes(32), 1, module("module-1").signing))
+        lambda _: MarkSealingKeysDestroyed(
+            destruction.KEY_DESTRUCTION_ATTESTATION_CODEC.encode(
+                destruction.sign_destruction_attestation(bytes(32), 1, module("module-1").signing)
+            )
         ),
     ),
     "the parameters that are there": ("unchanged", lambda one: ChangeParameters(one.state.parameters)),
 }
 
 
-def _attested(parties: Parties, name: str, version: int = 1) -> RecordSealingKeyDestruction:
+def _attested(parties: Parties, name: str, version: int = 1) -> MarkSealingKeysDestroyed:
     word = destruction.sign_destruction_attestation(parties.state.domain, version, module(name).signing)
-    return RecordSealingKeyDestruction(destruction.CODEC.encode(word))
+    return MarkSealingKeysDestroyed(destruction.KEY_DESTRUCTION_ATTESTATION_CODEC.encode(word))
 
 
 @pytest.mark.parametrize("name", WRONG)
@@ -411,10 +415,12 @@ def test_offers_and_attestations_need_the_modules_own_signature(parties: Parties
     with pytest.raises(SignatureError):
         parties.token(parties.request(RenewSealingKey(forged)), ADA)
     word = destruction.sign_destruction_attestation(parties.state.domain, 1, module("module-2").signing)
-    public = module("module-1").signing.public
+    public = module("module-1").signing.public_key
     lie = msgspec.structs.replace(word, ed25519=public.ed25519, mldsa65=public.mldsa65)
     with pytest.raises(SignatureError):
-        parties.token(parties.request(RecordSealingKeyDestruction(destruction.CODEC.encode(lie))), ADA)
+        parties.token(
+            parties.request(MarkSealingKeysDestroyed(destruction.KEY_DESTRUCTION_ATTESTATION_CODEC.encode(lie))), ADA
+        )
 
 
 def test_holders_name_sealing_keys_by_digest(parties: Parties) -> None:
@@ -487,7 +493,7 @@ def test_a_member_that_renewed_its_sealing_key_joined_before(parties: Parties) -
     """And one that came back joined when it did."""
     first = module(NAMES[0]).id
     applied(parties, RenewSealingKey(offer_of(parties, NAMES[0])))
-    assert destruction.get_join_version(parties.state.holders, first) == 0
+    assert destruction.get_domain_version_when_joined(parties.state.holders, first) == 0
     applied(parties, RemoveMember(first))
     applied(parties, AddMember(msgspec.structs.replace(member(NAMES[0]), sealing=fresh_key())))
-    assert destruction.get_join_version(parties.state.holders, first) == parties.state.version
+    assert destruction.get_domain_version_when_joined(parties.state.holders, first) == parties.state.version

@@ -6,7 +6,7 @@ import msgspec
 import pytest
 
 from keystead.core.domain import genesis
-from keystead.core.domain.genesis import Genesis
+from keystead.core.domain.genesis import GenesisDocument
 from keystead.core.domain.quorum import QuorumRules
 from keystead.core.domain.state import MemberRole, Permission
 from keystead.errors import FormatError, Refusal, SignatureError, UnsatisfiableRule
@@ -15,7 +15,7 @@ from tests.simulators.parties import FIXED_NOW_MS, Parties, make_quorum_rule, me
 
 ADA, BEN, FRONT_END = person("ada"), person("ben"), person("front-end", Permission.SERVE)
 PARTIES = Parties([ADA, BEN, FRONT_END], ["module-1", "module-2"], QuorumRules(make_quorum_rule(2, ADA, BEN)))
-DOCUMENT = genesis.CODEC.decode(PARTIES.genesis)
+DOCUMENT = genesis.GENESIS_DOCUMENT_CODEC.decode(PARTIES.genesis)
 
 
 def test_the_hash_of_the_body_is_the_id_of_the_domain() -> None:
@@ -28,7 +28,7 @@ def test_the_hash_of_the_body_is_the_id_of_the_domain() -> None:
 
 
 REPLACE = msgspec.structs.replace
-WRONG: dict[str, tuple[type[Refusal], Callable[[Genesis], Genesis]]] = {
+WRONG: dict[str, tuple[type[Refusal], Callable[[GenesisDocument], GenesisDocument]]] = {
     "an operator did not sign": (SignatureError, lambda one: REPLACE(one, operators=one.operators[1:])),
     "a member did not sign": (SignatureError, lambda one: REPLACE(one, members=one.members[1:])),
     "nobody signed": (SignatureError, lambda one: REPLACE(one, operators=(), members=())),
@@ -93,7 +93,7 @@ def test_an_invalid_genesis_is_refused(name: str) -> None:
     """Each missing signature and each invalid body raises its own error."""
     error, change = WRONG[name]
     with pytest.raises(error):
-        genesis.verify_genesis(genesis.CODEC.encode(change(DOCUMENT)))
+        genesis.verify_genesis(genesis.GENESIS_DOCUMENT_CODEC.encode(change(DOCUMENT)))
 
 
 def test_an_invalid_body_cannot_be_created() -> None:

@@ -8,10 +8,10 @@ from hypothesis import strategies as st
 from keystead.core.domain.change_request import AddDomainKey, AddMember
 from keystead.core.domain.installation import (
     DomainVersionReference,
-    InstallationEvent,
-    InstallationStage,
     SubmissionDecision,
-    decide_submission,
+    TokenInstallationEvent,
+    TokenInstallationStage,
+    decide_whether_to_accept_domain_token,
 )
 from keystead.core.domain.quorum import QuorumRules
 from keystead.core.protocols.module_session.messages import AdoptGenesis, Ingest, PromiseSuccessor
@@ -35,7 +35,7 @@ def hashed(version: int, branch: int = 0) -> bytes:
 def test_only_newer_versions_are_accepted(requested: int) -> None:
     """The next version and greater ones are accepted, the installed version and lower ones are not."""
     installed = DomainVersionReference(INSTALLED, hashed(INSTALLED))
-    decision = decide_submission(
+    decision = decide_whether_to_accept_domain_token(
         DomainVersionReference(requested, hashed(requested, 1)), hashed(INSTALLED), installed, None, (installed,)
     )
     assert decision is (SubmissionDecision.ACCEPTED if requested > INSTALLED else SubmissionDecision.NOT_GREATER)
@@ -45,7 +45,7 @@ def test_the_installed_token_is_not_installed_again() -> None:
     """If the submitter missed the answer and repeats the request, nothing needs to be done."""
     installed = DomainVersionReference(INSTALLED, hashed(INSTALLED))
     assert (
-        decide_submission(installed, hashed(INSTALLED - 1), installed, None, (installed,))
+        decide_whether_to_accept_domain_token(installed, hashed(INSTALLED - 1), installed, None, (installed,))
         is SubmissionDecision.ALREADY_ACCEPTED
     )
 
@@ -68,13 +68,14 @@ def test_no_other_token_is_accepted_during_an_installation() -> None:
         DomainVersionReference(INSTALLED + 1, hashed(INSTALLED + 1)),
     )
     assert (
-        decide_submission(under_way, installed.hash, installed, under_way, (installed,))
+        decide_whether_to_accept_domain_token(under_way, installed.hash, installed, under_way, (installed,))
         is SubmissionDecision.ALREADY_ACCEPTED
     )
     for version in (INSTALLED + 1, INSTALLED + 2):
         rival = DomainVersionReference(version, hashed(version, 1))
         assert (
-            decide_submission(rival, installed.hash, installed, under_way, (installed,)) is SubmissionDecision.IN_FLIGHT
+            decide_whether_to_accept_domain_token(rival, installed.hash, installed, under_way, (installed,))
+            is SubmissionDecision.IN_FLIGHT
         )
 
 
@@ -83,7 +84,7 @@ def test_a_token_must_name_the_installed_one_as_its_predecessor() -> None:
     installed = DomainVersionReference(INSTALLED, hashed(INSTALLED))
     requested = DomainVersionReference(INSTALLED + 1, hashed(INSTALLED + 1, 1))
     assert (
-        decide_submission(requested, hashed(INSTALLED, 1), installed, None, (installed,))
+        decide_whether_to_accept_domain_token(requested, hashed(INSTALLED, 1), installed, None, (installed,))
         is SubmissionDecision.NO_DESCENDANT
     )
 
@@ -100,7 +101,9 @@ def test_versions_only_increase(requests: list[tuple[int, int, int, int, bool]])
     sent = {0: hashed(0)}
     for version, branch, predecessor, its_branch, completes in requests:
         requested = DomainVersionReference(version, hashed(version, branch))
-        decision = decide_submission(requested, hashed(predecessor, its_branch), installed, under_way, (installed,))
+        decision = decide_whether_to_accept_domain_token(
+            requested, hashed(predecessor, its_branch), installed, under_way, (installed,)
+        )
         if decision is SubmissionDecision.ACCEPTED:
             assert version > max(sent)
             assert hashed(predecessor, its_branch) == installed.hash
@@ -114,7 +117,7 @@ def test_versions_only_increase(requests: list[tuple[int, int, int, int, bool]])
 @given(st.integers(0, 9), st.integers(0, 9), st.integers(0, 9))
 def test_a_version_that_a_module_reports_is_never_replaced(requested: int, installed: int, reported: int) -> None:
     """The coordinator's own memory does not matter."""
-    decision = decide_submission(
+    decision = decide_whether_to_accept_domain_token(
         DomainVersionReference(requested, hashed(requested, 1)),
         hashed(installed),
         DomainVersionReference(installed, hashed(installed)),
@@ -130,10 +133,14 @@ def test_a_restored_coordinator_accepts_a_token_that_a_module_reports() -> None:
         DomainVersionReference(INSTALLED, hashed(INSTALLED)),
         DomainVersionReference(INSTALLED + 1, hashed(INSTALLED + 1)),
     )
-    assert decide_submission(ahead, installed.hash, installed, None, (installed, ahead)) is SubmissionDecision.ACCEPTED
+    assert (
+        decide_whether_to_accept_domain_token(ahead, installed.hash, installed, None, (installed, ahead))
+        is SubmissionDecision.ACCEPTED
+    )
     rival = DomainVersionReference(INSTALLED + 1, hashed(INSTALLED + 1, 1))
     assert (
-        decide_submission(rival, installed.hash, installed, None, (installed, ahead)) is SubmissionDecision.NOT_GREATER
+        decide_whether_to_accept_domain_token(rival, installed.hash, installed, None, (installed, ahead))
+        is SubmissionDecision.NOT_GREATER
     )
 
 
@@ -182,9 +189,9 @@ def test_a_member_gets_each_message_of_an_installation_in_turn(parties: Parties)
     assert ledger.choose_next_message(one, origin) is None
     assert entry.detect_stage_completion() is None
     entry.promises[other] = parties.promised("module-2", entry.position.hash)
-    assert entry.detect_stage_completion() is InstallationEvent.PROMISED_BY_ALL
+    assert entry.detect_stage_completion() is TokenInstallationEvent.PROMISED_BY_ALL
     assert ledger.choose_next_message(one, origin) is None
-    entry.stage = InstallationStage.SPREADING
+    entry.stage = TokenInstallationStage.SPREADING
     promises = tuple(entry.promises[key] for key in sorted(entry.promises))
     assert (
         ledger.choose_next_message(one, origin) == ledger.choose_next_message(other, origin) == Ingest(token, promises)
@@ -193,9 +200,13 @@ def test_a_member_gets_each_message_of_an_installation_in_turn(parties: Parties)
     entry.installed.add(one)
     assert (entry.detect_stage_completion(), ledger.installed[1]) == (None, origin)
     entry.installed.add(other)
-    assert entry.detect_stage_completion() is InstallationEvent.INSTALLED_BY_ALL
-    entry.stage = InstallationStage.INSTALLED
-    assert (ledger.in_flight, ledger.installed[1], entry.detect_stage_completion()) == (None, entry.position, None)
+    assert entry.detect_stage_completion() is TokenInstallationEvent.INSTALLED_BY_ALL
+    entry.stage = TokenInstallationStage.INSTALLED
+    assert (ledger.installation_in_progress, ledger.installed[1], entry.detect_stage_completion()) == (
+        None,
+        entry.position,
+        None,
+    )
     assert ledger.choose_next_message(other, origin) == Ingest(token, promises)
 
 
@@ -205,11 +216,11 @@ def test_a_non_member_gets_only_installed_tokens(parties: Parties) -> None:
     entry = ledger.verify(parties.token(parties.request(AddDomainKey()), ADA), None)
     ledger.append(entry)
     entry.promises = {module(name).id: parties.promised(name, entry.position.hash) for name in MODULES}
-    entry.stage = InstallationStage.SPREADING
+    entry.stage = TokenInstallationStage.SPREADING
     outside, origin = module("module-3").id, at(0, parties.hash)
     assert ledger.choose_next_message(outside, origin) is None
     assert ledger.choose_next_message(module("module-1").id, origin) is not None
-    entry.stage = InstallationStage.INSTALLED
+    entry.stage = TokenInstallationStage.INSTALLED
     assert ledger.choose_next_message(outside, origin) == ledger.choose_next_message(module("module-1").id, origin)
 
 
@@ -234,6 +245,6 @@ def test_a_new_member_need_not_promise(parties: Parties) -> None:
 def test_a_member_cannot_send_another_members_promise(parties: Parties) -> None:
     """The ledger refuses it."""
     entry = ledger_of(parties).verify(parties.token(parties.request(AddDomainKey()), ADA), None)
-    entry.check_install_promise(module("module-1").id, parties.promised("module-1", entry.position.hash))
+    entry.verify_promise_to_install_token(module("module-1").id, parties.promised("module-1", entry.position.hash))
     with pytest.raises(PromiseMissing):
-        entry.check_install_promise(module("module-1").id, parties.promised("module-2", entry.position.hash))
+        entry.verify_promise_to_install_token(module("module-1").id, parties.promised("module-2", entry.position.hash))

@@ -11,11 +11,11 @@ from keystead.core.domain.change_request import (
     AddMember,
     AddOperator,
     ApprovedRequest,
-    ChangePlacement,
     DomainChange,
+    ReplaceDomainAttributes,
     get_required_format_level,
 )
-from keystead.core.domain.placement import Placement, PlacementAttributes
+from keystead.core.domain.placement import DomainAttributes, ModuleOrOperatorAttributes
 from keystead.core.domain.quorum import QuorumRules
 from keystead.core.domain.state import Permission
 from keystead.errors import FormatError, StateMismatch
@@ -29,12 +29,12 @@ STATE = 5
 MODULES = ("module-1", "module-2", "module-3")
 
 
-def parties_with(**attributes: tuple[str, ...]) -> tuple[PlacementAttributes, ...]:
+def parties_with(**attributes: tuple[str, ...]) -> tuple[ModuleOrOperatorAttributes, ...]:
     """Return the attributes of modules and people by name, as documents have them."""
     ids = {name.replace("-", "_"): module(name).id for name in MODULES}
     ids |= {"ada": ADA.operator.id, "ben": BEN.operator.id}
     return tuple(
-        sorted((PlacementAttributes(ids[name], its) for name, its in attributes.items()), key=lambda one: one.id)
+        sorted((ModuleOrOperatorAttributes(ids[name], its) for name, its in attributes.items()), key=lambda one: one.id)
     )
 
 
@@ -51,7 +51,9 @@ def change(parties: Parties, asked: DomainChange) -> None:
 
 def demand(parties: Parties, **attributes: tuple[str, ...]) -> None:
     """Give these attributes, and demand one of every module."""
-    change(parties, ChangePlacement(Placement(required_of_modules=HERE, parties=parties_with(**attributes))))
+    change(
+        parties, ReplaceDomainAttributes(DomainAttributes(required_of_modules=HERE, parties=parties_with(**attributes)))
+    )
 
 
 def test_a_demand_needs_the_attributes_of_all(parties: Parties) -> None:
@@ -74,7 +76,10 @@ def test_a_module_may_have_its_attributes_before_it_is_added(parties: Parties) -
 def test_operators_that_may_govern_need_a_clearance_and_services_do_not(parties: Parties) -> None:
     """Also if an operator gets the permission later."""
     cleared = ("clearance=secret",)
-    change(parties, ChangePlacement(Placement(required_of_operators=cleared, parties=parties_with(ada=cleared))))
+    change(
+        parties,
+        ReplaceDomainAttributes(DomainAttributes(required_of_operators=cleared, parties=parties_with(ada=cleared))),
+    )
     with pytest.raises(StateMismatch, match="ben lacks clearance=secret"):
         change(parties, AddOperator(BEN.operator))
     harmless = msgspec.structs.replace(BEN.operator, permissions=())
@@ -86,7 +91,7 @@ def test_operators_that_may_govern_need_a_clearance_and_services_do_not(parties:
 def test_the_attributes_must_change(parties: Parties) -> None:
     """As everything that a request replaces."""
     with pytest.raises(StateMismatch, match="unchanged"):
-        change(parties, ChangePlacement(Placement()))
+        change(parties, ReplaceDomainAttributes(DomainAttributes()))
 
 
 def test_documents_lack_the_field_until_it_says_something(parties: Parties) -> None:
@@ -94,8 +99,8 @@ def test_documents_lack_the_field_until_it_says_something(parties: Parties) -> N
     fields = []
     for asked in (
         AddOperator(BEN.operator),
-        ChangePlacement(Placement(parties=parties_with(module_1=HERE))),
-        ChangePlacement(Placement()),
+        ReplaceDomainAttributes(DomainAttributes(parties=parties_with(module_1=HERE))),
+        ReplaceDomainAttributes(DomainAttributes()),
     ):
         token = parties.token(parties.request(asked), ADA)
         state = cbor2.loads(domain_token.CODEC.decode(token).body)[STATE]
@@ -107,11 +112,13 @@ def test_documents_lack_the_field_until_it_says_something(parties: Parties) -> N
 @pytest.mark.parametrize(
     "wrong",
     [
-        lambda: Placement(required_of_modules=("b=1", "a=1")),
-        lambda: Placement(required_of_operators=("a=1", "a=1")),
-        lambda: Placement(parties=(PlacementAttributes(bytes(16), HERE), PlacementAttributes(bytes(16), HERE))),
-        lambda: PlacementAttributes(bytes(16), ()),
-        lambda: PlacementAttributes(bytes(16), ("b=1", "a=1")),
+        lambda: DomainAttributes(required_of_modules=("b=1", "a=1")),
+        lambda: DomainAttributes(required_of_operators=("a=1", "a=1")),
+        lambda: DomainAttributes(
+            parties=(ModuleOrOperatorAttributes(bytes(16), HERE), ModuleOrOperatorAttributes(bytes(16), HERE))
+        ),
+        lambda: ModuleOrOperatorAttributes(bytes(16), ()),
+        lambda: ModuleOrOperatorAttributes(bytes(16), ("b=1", "a=1")),
     ],
     ids=["unsorted", "twice", "a party twice", "a party without any", "unsorted of a party"],
 )
@@ -126,12 +133,12 @@ def test_a_placement_has_one_form(wrong: Callable[[], object]) -> None:
 )
 def test_other_texts_are_no_attributes(parties: Parties, text: str) -> None:
     """They cannot contain anything that confuses a line of output."""
-    encoded = parties.request(ChangePlacement(Placement(required_of_modules=(text,))))
+    encoded = parties.request(ReplaceDomainAttributes(DomainAttributes(required_of_modules=(text,))))
     with pytest.raises(FormatError):
         change_request.CODEC.decode(encoded)
 
 
 def test_older_versions_cannot_read_it(parties: Parties) -> None:
     """So the coordinator refuses such a request until the upgrade is finished."""
-    request = parties.request(ChangePlacement(Placement(parties=parties_with(module_1=HERE))))
+    request = parties.request(ReplaceDomainAttributes(DomainAttributes(parties=parties_with(module_1=HERE))))
     assert get_required_format_level(ApprovedRequest(request, ())) == 2

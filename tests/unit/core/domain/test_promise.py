@@ -5,9 +5,9 @@ import pytest
 
 from keystead.core.domain import promise
 from keystead.core.domain.change_request import AddDomainKey, AddMember, RemoveMember
-from keystead.core.domain.promise import require_install_promises
+from keystead.core.domain.promise import require_promises_to_install_domain_token
 from keystead.core.domain.quorum import QuorumRules
-from keystead.core.domain.succession import VerifiedNextToken
+from keystead.core.domain.succession import VerifiedDomainToken
 from keystead.errors import FormatError, PromiseMissing, SignatureError
 from tests.simulators.parties import Parties, make_quorum_rule, member, module, person
 
@@ -17,14 +17,14 @@ PARTIES = Parties([ADA], NAMES, QuorumRules(make_quorum_rule(1, ADA)))
 SUCCESSOR = PARTIES.verify_successor(PARTIES.token(PARTIES.request(AddDomainKey()), ADA))
 
 
-def promised(name: str, successor: VerifiedNextToken = SUCCESSOR) -> bytes:
+def promised(name: str, successor: VerifiedDomainToken = SUCCESSOR) -> bytes:
     """Return a module's promise."""
     return PARTIES.promised(name, successor.hash)
 
 
-def judge(*promises: bytes, successor: VerifiedNextToken = SUCCESSOR) -> None:
+def judge(*promises: bytes, successor: VerifiedDomainToken = SUCCESSOR) -> None:
     """Check whether these promises are sufficient."""
-    require_install_promises(PARTIES.state, PARTIES.hash, successor, promises)
+    require_promises_to_install_domain_token(PARTIES.state, PARTIES.hash, successor, promises)
 
 
 def test_the_promises_of_all_members_suffice() -> None:
@@ -60,10 +60,10 @@ def test_a_promise_of_another_successor_does_not_count() -> None:
 @pytest.mark.parametrize("field", ["domain", "predecessor", "successor", "member"])
 def test_an_altered_promise_is_refused(field: str) -> None:
     """The signature covers every field."""
-    word = promise.CODEC.decode(promised("module-1"))
+    word = promise.PROMISE_TO_INSTALL_CODEC.decode(promised("module-1"))
     edited = msgspec.structs.replace(word, **{field: module("module-2").id if field == "member" else bytes(32)})
     with pytest.raises((PromiseMissing, SignatureError)):
-        judge(promise.CODEC.encode(edited), promised("module-2"), promised("module-3"))
+        judge(promise.PROMISE_TO_INSTALL_CODEC.encode(edited), promised("module-2"), promised("module-3"))
 
 
 def test_a_malformed_promise_is_refused() -> None:

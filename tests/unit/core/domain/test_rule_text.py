@@ -25,7 +25,7 @@ def state(*more: Operator) -> DomainState:
 def namesake() -> Operator:
     """Return another operator named ada."""
     return Operator.from_public_key(
-        "ada", OperatorKey.generate(SeededRandomness(7, "namesake"), "").public, frozenset({Permission.GOVERN})
+        "ada", OperatorKey.generate(SeededRandomness(7, "namesake"), "").public_key, frozenset({Permission.GOVERN})
     )
 
 

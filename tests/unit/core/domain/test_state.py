@@ -65,7 +65,7 @@ def _member(sealing: bytes, slot: RootSecretStorageKind) -> DomainChange:
 
 
 def _operator(permissions: list[int]) -> DomainChange:
-    operator = Operator.from_public_key("ben", ADA.key.public, frozenset())
+    operator = Operator.from_public_key("ben", ADA.key.public_key, frozenset())
     msgspec.structs.force_setattr(operator, "permissions", tuple(permissions))
     return AddOperator(operator)
 

@@ -13,12 +13,12 @@ from keystead.core.domain.change_request import (
     AddMember,
     AddOperator,
     ApprovedRequest,
-    ChangeRules,
     DomainChange,
     RecoverDomain,
     RemoveHost,
     RemoveMember,
     RemoveOperator,
+    ReplaceQuorumRules,
     get_required_format_level,
 )
 from keystead.core.domain.domain_token import DomainToken, TokenBody
@@ -40,7 +40,7 @@ from keystead.errors import (
     WrongPredecessor,
     WrongVersion,
 )
-from keystead.primitives.labels import Label
+from keystead.primitives.labels import DomainSeparationLabel
 from tests.simulators.parties import (
     FIXED_NOW_MS,
     ONE_HOUR_LATER_MS,
@@ -69,8 +69,8 @@ COMMANDS: dict[str, tuple[DomainChange, int]] = {
     "remove a host": (RemoveHost((module("module-2").id,), (FRONT_END.operator.id,)), 3),
     "add an operator": (AddOperator(STRANGER.operator), 3),
     "remove an operator": (RemoveOperator(FRONT_END.operator.id), 3),
-    "change the rules to those that ask for less": (ChangeRules(QuorumRules(make_quorum_rule(2, *PEOPLE))), 3),
-    "change the rules to those that ask for more": (ChangeRules(QuorumRules(make_quorum_rule(4, *PEOPLE))), 4),
+    "change the rules to those that ask for less": (ReplaceQuorumRules(QuorumRules(make_quorum_rule(2, *PEOPLE))), 3),
+    "change the rules to those that ask for more": (ReplaceQuorumRules(QuorumRules(make_quorum_rule(4, *PEOPLE))), 4),
 }
 
 
@@ -181,7 +181,9 @@ def test_a_replayed_request_is_refused(parties: Parties) -> None:
 def test_a_removed_operator_cannot_sign_or_return(parties: Parties) -> None:
     """Its signature raises a different error than a stranger's."""
     everyone = PEOPLE[:4]
-    parties.follow(parties.token(parties.request(ChangeRules(QuorumRules(make_quorum_rule(3, *everyone)))), *everyone))
+    parties.follow(
+        parties.token(parties.request(ReplaceQuorumRules(QuorumRules(make_quorum_rule(3, *everyone)))), *everyone)
+    )
     parties.follow(parties.token(parties.request(RemoveOperator(PEOPLE[4].operator.id)), *everyone))
     with pytest.raises(RemovedOperator):
         parties.token(parties.request(AddDomainKey()), *PEOPLE)
@@ -202,13 +204,13 @@ WRONG_CHANGES: dict[str, tuple[type[Refusal], DomainChange]] = {
     "removing an operator that a rule names": (UnsatisfiableRule, RemoveOperator(PEOPLE[0].operator.id)),
     "taking from an operator the permission that a rule needs": (
         UnsatisfiableRule,
-        AddOperator(Operator.from_public_key("ada", PEOPLE[0].key.public, frozenset({Permission.SERVE}))),
+        AddOperator(Operator.from_public_key("ada", PEOPLE[0].key.public_key, frozenset({Permission.SERVE}))),
     ),
-    "the rules that are there": (StateMismatch, ChangeRules(RULES)),
-    "rules that name a stranger": (UnsatisfiableRule, ChangeRules(QuorumRules(make_quorum_rule(1, STRANGER)))),
+    "the rules that are there": (StateMismatch, ReplaceQuorumRules(RULES)),
+    "rules that name a stranger": (UnsatisfiableRule, ReplaceQuorumRules(QuorumRules(make_quorum_rule(1, STRANGER)))),
     "a constitution weaker than another rule": (
         UnsatisfiableRule,
-        ChangeRules(
+        ReplaceQuorumRules(
             QuorumRules(
                 make_quorum_rule(1, *PEOPLE),
                 (KeyRotationQuorumRule(RequestKind.ADD_DOMAIN_KEY, make_quorum_rule(2, *PEOPLE)),),
@@ -237,7 +239,7 @@ def test_new_rules_need_the_signatures_of_the_new_quorum() -> None:
     """The old quorum must sign as well."""
     ada, ben = PEOPLE[:2]
     parties = Parties([ada, ben], ["module-1"], QuorumRules(make_quorum_rule(1, ada)))
-    handover = ChangeRules(QuorumRules(make_quorum_rule(1, ben)))
+    handover = ReplaceQuorumRules(QuorumRules(make_quorum_rule(1, ben)))
     with pytest.raises(QuorumNotMet):
         parties.token(parties.request(handover), ada)
     with pytest.raises(QuorumNotMet):
@@ -284,7 +286,9 @@ def _tampered(parties: Parties, token: bytes, **changed: object) -> bytes:
 
 def _signed_by(name: str, body: bytes) -> bytes:
     mac = bytes(32)
-    signature = module(name).signing.sign(Label.DOMAIN_TOKEN, domain_token.build_signed_content(body, mac))
+    signature = module(name).signing.sign(
+        DomainSeparationLabel.DOMAIN_TOKEN, domain_token.build_signed_content(body, mac)
+    )
     return domain_token.CODEC.encode(DomainToken(body, mac, signature))
 
 

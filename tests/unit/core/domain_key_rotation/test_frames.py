@@ -4,9 +4,9 @@ import pytest
 
 from keystead.core.protocols.module_session.rewrapping import MAX_RECORDS_PER_REWRAP_REQUEST
 from keystead.services.coordinator.domain_key_rotation.rewrapping import (
-    IDLE_THRESHOLD_SECONDS,
     KEYS_PER_BATCH_WHILE_BUSY,
     KEYS_PER_BATCH_WHILE_IDLE,
+    SECONDS_UNTIL_MODULES_COUNT_AS_IDLE,
     choose_batch_size,
 )
 
@@ -15,9 +15,9 @@ from keystead.services.coordinator.domain_key_rotation.rewrapping import (
     ("calm", "keys"),
     [
         (0.0, KEYS_PER_BATCH_WHILE_BUSY),
-        (IDLE_THRESHOLD_SECONDS - 0.001, KEYS_PER_BATCH_WHILE_BUSY),
-        (IDLE_THRESHOLD_SECONDS, KEYS_PER_BATCH_WHILE_IDLE),
-        (1000 * IDLE_THRESHOLD_SECONDS, KEYS_PER_BATCH_WHILE_IDLE),
+        (SECONDS_UNTIL_MODULES_COUNT_AS_IDLE - 0.001, KEYS_PER_BATCH_WHILE_BUSY),
+        (SECONDS_UNTIL_MODULES_COUNT_AS_IDLE, KEYS_PER_BATCH_WHILE_IDLE),
+        (1000 * SECONDS_UNTIL_MODULES_COUNT_AS_IDLE, KEYS_PER_BATCH_WHILE_IDLE),
     ],
 )
 def test_frames_are_large_only_while_modules_are_idle(calm: float, keys: int) -> None:

@@ -5,7 +5,7 @@ from msgspec.structs import replace
 from keystead.core.identities.differences import AUDITED_FIELDS, describe_differences
 from keystead.core.identities.managed_policies import ManagedPolicy, PolicyVersion
 from keystead.core.identities.principals import Identity, LongTermKey
-from keystead.core.identities.store import IdentityStore, ServicesWithSealingKeys
+from keystead.core.identities.store import IdentityStore, TrustedAuthenticationServices
 
 IAM = "arn:aws:iam::111122223333:"
 ADA = Identity(f"{IAM}user/ada", "AIDAADA", ("{}",), policy_names=("read",), keys=(LongTermKey("AKIA1", b""),))
@@ -41,7 +41,7 @@ def test_parts_are_named_with_what_became_of_them() -> None:
 
 def test_others_are_named_by_their_members() -> None:
     """Former names are there too."""
-    after = replace(BEFORE, policies=(replace(POLICY, tags={"team": "red"}),), holders=ServicesWithSealingKeys(2))
+    after = replace(BEFORE, policies=(replace(POLICY, tags={"team": "red"}),), holders=TrustedAuthenticationServices(2))
     moved = replace(ADA, arn=f"{IAM}user/eve", boundary="{}")
     assert describe_differences(BEFORE, replace(after, identities=(moved,))) == {
         "register": {"change": "holders"},

@@ -134,9 +134,9 @@ def test_pending_material_decrypts_what_other_regions_encrypted() -> None:
     """Another region may use the next version already."""
     waiting, related = replace(VERSION, number=0), MultiRegionState(primary=METADATA.region)
     metadata = replace(METADATA, pending=waiting, multi_region=related)
-    assert [metadata.get_local_version_number(number) for number in (1, 2, 3)] == [1, 0, 3]
+    assert [metadata.map_key_version_to_this_region(number) for number in (1, 2, 3)] == [1, 0, 3]
     for other in ({"multi_region": None}, {"pending": None}, {"pending": replace(waiting, removed_from=bytes(16))}):
-        assert replace(metadata, **other).get_local_version_number(2) == 2
+        assert replace(metadata, **other).map_key_version_to_this_region(2) == 2
 
 
 CREATED = 1_000 * DAY_MS

@@ -11,7 +11,7 @@ from keystead.core.keys.record import (
     POLICY_ATTACHMENT,
     TAGS_ATTACHMENT,
     KeyRecord,
-    open_record,
+    verify_key_record,
 )
 from keystead.core.protocols.aws_json.shapes import Tag
 from keystead.errors import RecordError
@@ -114,7 +114,7 @@ def test_a_missing_token_or_attachment_is_reported_when_needed(
 def test_malformed_metadata_is_refused() -> None:
     """Although its seal is valid."""
     with pytest.raises(RecordError, match="malformed"):
-        open_record(b"\x90", KeyRecord(b"sealed", {}, {}))
+        verify_key_record(b"\x90", KeyRecord(b"sealed", {}, {}))
 
 
 NOT_TAGS = {

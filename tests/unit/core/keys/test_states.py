@@ -7,10 +7,10 @@ import pytest
 
 from keystead.core.keys.metadata import BackingKey, KeyMetadata, ShreddingRule
 from keystead.core.keys.states import (
-    CANCEL_DELETION_RULE,
-    CRYPTO_OPERATION_STATE_RULE,
+    KEY_STATE_RULE_FOR_CANCELLING_DELETION,
+    KEY_STATE_RULE_FOR_CRYPTOGRAPHY,
+    KEY_STATE_RULE_FOR_SCHEDULING_DELETION,
     KEY_STATES,
-    SCHEDULE_DELETION_RULE,
     allow_only_in_states,
     check_key_state,
     get_effective_state,
@@ -62,7 +62,7 @@ def test_a_replica_that_is_scheduled_again_is_pending_deletion(enabled: KeyMetad
     """Terraform's provider looks for these words."""
     metadata = msgspec.structs.replace(enabled, state="PendingReplicaDeletion")
     with refused("KMSInvalidStateException", f"{metadata.arn} is pending deletion."):
-        check_key_state(metadata, SCHEDULE_DELETION_RULE, START_TIME_MS)
+        check_key_state(metadata, KEY_STATE_RULE_FOR_SCHEDULING_DELETION, START_TIME_MS)
 
 
 @pytest.mark.parametrize("state", [state for state in KEY_STATES if "Deletion" not in state])
@@ -70,7 +70,7 @@ def test_only_a_scheduled_deletion_can_be_cancelled(enabled: KeyMetadata, state:
     """The error says so whatever the state is, and never that the key is disabled."""
     metadata = msgspec.structs.replace(enabled, state=state)
     with refused("KMSInvalidStateException", f"{metadata.arn} is not pending deletion."):
-        check_key_state(metadata, CANCEL_DELETION_RULE, START_TIME_MS)
+        check_key_state(metadata, KEY_STATE_RULE_FOR_CANCELLING_DELETION, START_TIME_MS)
 
 
 @pytest.mark.parametrize(
@@ -100,6 +100,6 @@ def test_a_suspended_key_counts_as_disabled(enabled: KeyMetadata) -> None:
     metadata = msgspec.structs.replace(enabled, suspended=SUSPENSION)
     assert get_effective_state(metadata, START_TIME_MS) == "Disabled"
     with pytest.raises(ServiceError, match="is disabled"):
-        check_key_state(metadata, CRYPTO_OPERATION_STATE_RULE, START_TIME_MS)
+        check_key_state(metadata, KEY_STATE_RULE_FOR_CRYPTOGRAPHY, START_TIME_MS)
     pending = msgspec.structs.replace(metadata, state="PendingDeletion", deletion=1)
     assert get_effective_state(pending, START_TIME_MS) == "PendingDeletion"

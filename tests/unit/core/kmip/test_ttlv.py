@@ -11,9 +11,9 @@ TAG = 0x420020
 
 
 def nest(depth):
-    item = ttlv.integer(TAG, 1)
+    item = ttlv.build_integer_item(TAG, 1)
     for _ in range(depth):
-        item = ttlv.structure(TAG, item)
+        item = ttlv.build_structure_item(TAG, item)
     return item
 
 
@@ -29,7 +29,11 @@ def nest(depth):
         (ItemType.BYTE_STRING, b"", "08 00000000"),
         (ItemType.DATE_TIME, -1, "09 00000008 ffffffffffffffff"),
         (ItemType.INTERVAL, 60, "0a 00000004 0000003c 00000000"),
-        (ItemType.STRUCTURE, (ttlv.text(0x540001, "a"),), "01 00000010 540001 07 00000001 61 00000000000000"),
+        (
+            ItemType.STRUCTURE,
+            (ttlv.build_text_item(0x540001, "a"),),
+            "01 00000010 540001 07 00000001 61 00000000000000",
+        ),
     ],
 )
 def test_each_type_has_its_encoding(item_type, value, encoded):
@@ -69,10 +73,12 @@ def test_nesting_is_limited():
 
 
 def test_a_repeated_field_is_rejected():
-    payload = ttlv.structure(Tag.REQUEST_PAYLOAD, *(ttlv.text(Tag.UNIQUE_IDENTIFIER, name) for name in "ab"))
+    payload = ttlv.build_structure_item(
+        Tag.REQUEST_PAYLOAD, *(ttlv.build_text_item(Tag.UNIQUE_IDENTIFIER, name) for name in "ab")
+    )
     with pytest.raises(KmipError, match="more than one Unique Identifier"):
         payload.find(Tag.UNIQUE_IDENTIFIER)
 
 
 def test_the_representation_of_an_item_hides_its_value():
-    assert repr(ttlv.byte_string(Tag.KEY_MATERIAL, b"secret")) == "<Key Material: BYTE_STRING>"
+    assert repr(ttlv.build_byte_string_item(Tag.KEY_MATERIAL, b"secret")) == "<Key Material: BYTE_STRING>"

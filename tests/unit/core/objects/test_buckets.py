@@ -11,7 +11,7 @@ from keystead.errors import FormatError, SealError
 from tests.simulators.simulated_host import SeededRandomness
 
 DICE = SeededRandomness(4, "buckets")
-KEYS = [SealingKey(generation, DICE.token(32)) for generation in range(1, 6)]
+KEYS = [SealingKey(generation, DICE.generate_bytes(32)) for generation in range(1, 6)]
 BUCKET = Bucket(name="documents", account="111122223333", region="us-east-1", created=7)
 
 

@@ -5,7 +5,7 @@ from hypothesis import strategies as st
 
 from keystead.core.objects.descriptions import (
     encode_authenticated_headers,
-    list_empty_metadata_headers,
+    list_metadata_names_with_empty_value,
     parse_object_metadata_headers,
     select_persistent_headers,
 )
@@ -25,5 +25,5 @@ def test_a_description_comes_back_as_it_was_sealed(headers):
     returned = {name.title(): value.encode("latin-1").decode().strip(" \t") for name, value in sent.items()}
     returned = {name: value for name, value in returned.items() if value} | {"Cache-Control": "private"}
     returned.setdefault("Content-Type", "text/plain")
-    returned |= dict.fromkeys(list_empty_metadata_headers(sent), "")
+    returned |= dict.fromkeys(list_metadata_names_with_empty_value(sent), "")
     assert encode_authenticated_headers(select_persistent_headers(sent)) == encode_authenticated_headers(returned)

@@ -4,7 +4,7 @@ import pytest
 
 from keystead.core.objects.documents import encode_document, parse_document
 from keystead.core.objects.layout import compute_object_size
-from keystead.core.objects.lifecycle import to_client_rules, to_store_rules
+from keystead.core.objects.lifecycle import translate_rules_for_client, translate_rules_for_object_store
 from keystead.errors import ServiceError
 
 SIZES = {"ObjectSizeGreaterThan": "500", "ObjectSizeLessThan": "70000"}
@@ -13,17 +13,19 @@ RULES = encode_document("LifecycleConfiguration", {"Rule": {"Filter": {"And": {"
 
 def test_the_object_store_gets_its_own_names_and_sizes():
     """And the client his again."""
-    stored = parse_document(to_store_rules(RULES)).find("*/*/{*}And")
+    stored = parse_document(translate_rules_for_object_store(RULES)).find("*/*/{*}And")
     assert [member.text for member in stored] == [
         "logs.2",
         str(compute_object_size(500)),
         str(compute_object_size(70_000)),
     ]
-    shown = parse_document(to_client_rules(to_store_rules(RULES))).find("*/*/{*}And")
+    shown = parse_document(translate_rules_for_client(translate_rules_for_object_store(RULES))).find("*/*/{*}And")
     assert [member.text for member in shown] == ["logs/", "500", "70000"]
 
 
 def test_no_rule_moves_objects_where_nobody_can_read_them():
     transition = {"Days": "30", "StorageClass": "GLACIER"}
     with pytest.raises(ServiceError, match="NotImplemented"):
-        to_store_rules(encode_document("LifecycleConfiguration", {"Rule": {"Transition": transition}}))
+        translate_rules_for_object_store(
+            encode_document("LifecycleConfiguration", {"Rule": {"Transition": transition}})
+        )

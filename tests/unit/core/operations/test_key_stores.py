@@ -8,7 +8,7 @@ import pytest
 from msgspec import structs
 
 from keystead.core.key_stores.store import CLOUDHSM_STORE_TYPE, KEY_CREATION_GRACE_PERIOD_MS, KeyStore, KeyStoreFailure
-from keystead.core.keys.metadata import DAY_MS, DOMAIN_HSM_STORE_ID, BackingKey
+from keystead.core.keys.metadata import BUILT_IN_KEY_STORE_ID, DAY_MS, BackingKey
 from keystead.core.keys.record import KeyRecord
 from keystead.core.operations.key_store_port import UnconfiguredKeyStoreClient
 from keystead.core.protocols.key_store_requests import KeyStoreRequest, KeyStoreResponse, sign_response
@@ -139,7 +139,7 @@ def test_the_key_is_in_the_key_store_that_the_owner_named(
     """A key store service that was taken over could name the domain's own HSMs, which the owner cannot disconnect."""
 
     def in_own_hsms(**members: Any) -> BackingKey:
-        return BackingKey(**members | {"store": DOMAIN_HSM_STORE_ID})
+        return BackingKey(**members | {"store": BUILT_IN_KEY_STORE_ID})
 
     monkeypatch.setattr("keystead.services.key_stores.server.BackingKey", in_own_hsms)
     with pytest.raises(FormatError, match="different key store"):

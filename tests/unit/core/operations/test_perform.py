@@ -9,7 +9,7 @@ import pytest
 from keystead.core.keys.attachments import KeyAlias, encode_aliases
 from keystead.core.keys.metadata import encode_metadata
 from keystead.core.keys.record import ALIASES_ATTACHMENT, KeyRecord, compute_attachment_digest
-from keystead.core.operations.context import MAX_RECENT_CHANGES_PER_KEY, OperationContext
+from keystead.core.operations.context import DEFAULT_KEY_UPDATE_LIMIT, OperationContext
 from keystead.core.operations.operation import perform_operation
 from keystead.core.operations.table import find_operation
 from keystead.core.protocols.aws_json.shapes import (
@@ -228,7 +228,7 @@ def test_key_metadata_contains_unexpired_proofs_only(stage: Stage) -> None:
 def test_too_many_changes_of_a_key_are_throttled(stage: Stage) -> None:
     """Until the recorded proofs expire."""
     service = stage.service
-    for number in range(MAX_RECENT_CHANGES_PER_KEY - 2):
+    for number in range(DEFAULT_KEY_UPDATE_LIMIT - 2):
         service.call("UpdateKeyDescription", key_id=stage.one, description=str(number))
     with refused("ThrottlingException"):
         service.call("UpdateKeyDescription", key_id=stage.one, description="one more")
@@ -241,7 +241,7 @@ def test_frequent_changes_cannot_block_restricting_a_key(stage: Stage) -> None:
     service = stage.service
     grant = {"key_id": stage.one, "grantee_principal": root_arn(ACCOUNT), "operations": ["Decrypt"]}
     made = service.call("CreateGrant", **grant).grant_id
-    while len(service.key_metadata(stage.one).recent) < MAX_RECENT_CHANGES_PER_KEY:
+    while len(service.key_metadata(stage.one).recent) < DEFAULT_KEY_UPDATE_LIMIT:
         service.call("UpdateKeyDescription", key_id=stage.one, description="flood")
     with refused("ThrottlingException"):
         service.call("CreateGrant", **grant)

@@ -6,7 +6,7 @@ from itertools import pairwise
 import pytest
 
 from keystead.core.keys.record import ALIASES_ATTACHMENT, TAGS_ATTACHMENT, KeyRecord
-from keystead.core.operations.lookup import SearchPage, verify_lookup
+from keystead.core.operations.lookup import SearchPage, verify_records_match_request
 from keystead.core.protocols.aws_json.shapes import Tag
 from keystead.errors import RecordError
 from keystead.identifiers import AliasName, KeyId
@@ -96,7 +96,7 @@ def test_a_module_refuses_what_was_not_searched_for(service):
     page = SearchPage(ACCOUNT, REGION, ids[0], (), 2)
     opened = {key_id: service.open(record) for key_id, record in service.records.items()}
     theirs = next(one for one in opened.values() if one.metadata.account == OTHER_ACCOUNT)
-    verify_lookup(page, (opened[ids[1]], opened[ids[2]]), (AliasName(ids[2]),))
+    verify_records_match_request(page, (opened[ids[1]], opened[ids[2]]), (AliasName(ids[2]),))
     for keys, names in (
         ((opened[ids[0]],), ()),
         ((opened[ids[2]], opened[ids[1]]), ()),
@@ -106,7 +106,7 @@ def test_a_module_refuses_what_was_not_searched_for(service):
         ((), (AliasName(ids[1]), AliasName(ids[2]))),
     ):
         with pytest.raises(RecordError):
-            verify_lookup(page, keys, names)
+            verify_records_match_request(page, keys, names)
 
 
 def test_a_marker_of_another_list_is_refused(service):
@@ -140,8 +140,8 @@ def searched(repository, after, words=("tenth",), limit=50):
 
 def test_a_search_takes_a_bounded_time(monkeypatch):
     """It looks at some records, and says where it stopped, so that pages together look at all."""
-    monkeypatch.setattr(location, "_SEARCH_PAGE_SIZE", 100)
-    monkeypatch.setattr(location, "_MAX_SEARCH_PAGES", 3)
+    monkeypatch.setattr(location, "_KEY_SEARCH_PAGE_SIZE", 100)
+    monkeypatch.setattr(location, "_MAX_PAGES_PER_KEY_SEARCH", 3)
     repository, places, count = Repository(1_001), [""], 0
     while places[-1] is not None:
         records, stopped = searched(repository, places[-1])

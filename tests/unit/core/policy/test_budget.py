@@ -4,7 +4,7 @@ from collections.abc import Mapping
 
 import pytest
 
-from keystead.core.policy.budget import MAX_EVALUATION_STEPS, Budget
+from keystead.core.policy.budget import MAX_EVALUATION_STEPS, PolicyEvaluationBudget
 from keystead.core.policy.condition_keys import ConditionValue
 from keystead.core.policy.document import parse_policy
 from keystead.core.policy.evaluation import evaluate
@@ -66,7 +66,7 @@ def test_each_decision_has_its_own_budget() -> None:
 
 def test_a_budget_can_be_used_completely() -> None:
     """But not exceeded by a single step."""
-    budget = Budget()
+    budget = PolicyEvaluationBudget()
     budget.spend(MAX_EVALUATION_STEPS)
     with pytest.raises(ServiceError):
         budget.spend(1)

@@ -6,7 +6,7 @@ import tracemalloc
 import pytest
 
 from keystead.core.operations.table import OPERATIONS
-from keystead.core.policy.budget import Budget
+from keystead.core.policy.budget import PolicyEvaluationBudget
 from keystead.core.policy.compiled import compile_policy
 from keystead.core.policy.decision import ExplicitDeny
 from keystead.core.policy.document import MAX_POLICY_BYTES, parse_policy
@@ -35,7 +35,7 @@ def test_selecting_every_action_takes_little_more_memory() -> None:
     tracemalloc.start()
     try:
         for operation in OPERATIONS.values():
-            ready.select(f"kms:{operation.name}", Budget())
+            ready.get_statements_for_action(f"kms:{operation.name}", PolicyEvaluationBudget())
         taken, _ = tracemalloc.get_traced_memory()
     finally:
         tracemalloc.stop()

@@ -8,7 +8,7 @@ import pytest
 from keystead.core.policy.condition_keys import ConditionValue
 from keystead.core.policy.decision import AccessDenied, Allow, MatchedStatement, RootUserAccess, require_allowed
 from keystead.core.policy.document import PolicyKind
-from keystead.core.policy.evaluation import IDENTITY_ONLY_ACTIONS, AttachedPolicies, evaluate
+from keystead.core.policy.evaluation import ACTIONS_EXEMPT_FROM_KEY_POLICIES, AttachedPolicies, evaluate
 from keystead.core.policy.principals import Principal
 from keystead.core.policy.request import (
     EvaluationRequest,
@@ -293,7 +293,7 @@ def test_actions(written: Any, asked: str, *, speaks: bool) -> None:
     assert decide(negative, request(action=asked)) == ("KEY" if speaks else "allowed")
 
 
-@pytest.mark.parametrize("action", sorted(IDENTITY_ONLY_ACTIONS))
+@pytest.mark.parametrize("action", sorted(ACTIONS_EXEMPT_FROM_KEY_POLICIES))
 def test_key_policies_do_not_apply_to_actions_on_no_key(action: str) -> None:
     """Identity policies allow and deny them."""
     asked = request(ALICE, action, "*")

@@ -3,12 +3,12 @@
 import pytest
 
 from keystead.core.policy.budget import (
+    CPU_BURST_ALLOWANCE_PER_ACCOUNT_MS,
     EVALUATION_STEPS_PER_MS,
-    MAX_BURST_MS,
     MAX_EVALUATION_STEPS,
-    MAX_UNTHROTTLED_EVALUATION_STEPS,
-    Budget,
+    MAX_STEPS_EXEMPT_FROM_RATE_LIMIT,
     EvaluationThrottle,
+    PolicyEvaluationBudget,
 )
 from keystead.errors import ServiceError
 
@@ -17,7 +17,7 @@ NOW = 1_790_000_000_000
 
 
 def _spend(shares: EvaluationThrottle, steps: int, now: int = NOW, account: str = "111122223333") -> None:
-    def work(budget: Budget) -> None:
+    def work(budget: PolicyEvaluationBudget) -> None:
         budget.spend(steps)
 
     shares.run(account, now, work)
@@ -25,7 +25,7 @@ def _spend(shares: EvaluationThrottle, steps: int, now: int = NOW, account: str 
 
 def _exhausted() -> EvaluationThrottle:
     shares = EvaluationThrottle()
-    for _ in range(MAX_BURST_MS * EVALUATION_STEPS_PER_MS // HALF + 1):
+    for _ in range(CPU_BURST_ALLOWANCE_PER_ACCOUNT_MS * EVALUATION_STEPS_PER_MS // HALF + 1):
         _spend(shares, HALF)
     return shares
 
@@ -34,10 +34,10 @@ def test_expensive_work_is_throttled_over_the_rate() -> None:
     """Cheap work and other accounts are not."""
     shares = _exhausted()
     with pytest.raises(ServiceError, match="exceeded its rate limit") as refused:
-        _spend(shares, MAX_UNTHROTTLED_EVALUATION_STEPS + 1)
+        _spend(shares, MAX_STEPS_EXEMPT_FROM_RATE_LIMIT + 1)
     assert refused.value.code == "ThrottlingException"
     for _ in range(1_000):
-        _spend(shares, MAX_UNTHROTTLED_EVALUATION_STEPS)
+        _spend(shares, MAX_STEPS_EXEMPT_FROM_RATE_LIMIT)
     _spend(shares, HALF, account="444455556666")
 
 
@@ -53,7 +53,7 @@ def test_throttling_ends_with_time() -> None:
 def test_work_over_budget_counts() -> None:
     """It kept the module busy as well."""
     shares = EvaluationThrottle()
-    for _ in range(MAX_BURST_MS * EVALUATION_STEPS_PER_MS // MAX_EVALUATION_STEPS + 1):
+    for _ in range(CPU_BURST_ALLOWANCE_PER_ACCOUNT_MS * EVALUATION_STEPS_PER_MS // MAX_EVALUATION_STEPS + 1):
         with pytest.raises(ServiceError, match="too many steps"):
             _spend(shares, MAX_EVALUATION_STEPS + 1)
     with pytest.raises(ServiceError, match="exceeded its rate limit"):

@@ -5,7 +5,7 @@ from typing import Any, NoReturn
 
 import pytest
 
-from keystead.core.policy.budget import Budget
+from keystead.core.policy.budget import PolicyEvaluationBudget
 from keystead.core.policy.compiled import CompiledPolicy
 from keystead.core.policy.decision import Allow, MatchedGrant
 from keystead.core.policy.document import PolicyKind
@@ -212,7 +212,9 @@ def retires(one: Grant, caller: Principal, *identity: CompiledPolicy) -> str:
     """Return the decision on retiring a grant that ``ACCOUNT`` issued."""
     asked = request(caller, "kms:RetireGrant")
     return describe_decision(
-        evaluate_grant_retirement(asked, match_retiring_principal(one, caller, ACCOUNT), identity, Budget())
+        evaluate_grant_retirement(
+            asked, match_retiring_principal(one, caller, ACCOUNT), identity, PolicyEvaluationBudget()
+        )
     )
 
 

@@ -7,7 +7,7 @@ import pytest
 
 from keystead.core.policy.document import MAX_POLICY_BYTES
 from keystead.core.policy.named_principals import find_policy_principals, require_existing_principals
-from keystead.core.protocols.proof import MAX_PRINCIPAL_NAME_CHARACTERS, MAX_PRINCIPALS_PER_POLICY
+from keystead.core.protocols.proof import MAX_PRINCIPAL_NAME_CHARACTERS, MAX_PRINCIPALS_NAMED_IN_REQUEST
 from keystead.errors import ServiceError
 from tests.unit.core.policy.world import (
     ACCOUNT,
@@ -71,7 +71,7 @@ def test_a_proof_has_room_for_all_principals_in_a_policy() -> None:
     longest = f"arn:aws:iam::{ACCOUNT}:user/{'p' * 510}/{'n' * 64}"
     assert find_policy_principals(format_policy(statement(Principal={"AWS": longest}))) == {longest}
     assert len(longest) <= MAX_PRINCIPAL_NAME_CHARACTERS
-    accounts = [f"{number:012}" for number in range(MAX_PRINCIPALS_PER_POLICY)]
+    accounts = [f"{number:012}" for number in range(MAX_PRINCIPALS_NAMED_IN_REQUEST)]
     shorter, longer = (
         json.dumps({"Statement": {"Principal": {"AWS": some}}}, separators=(",", ":"))
         for some in (accounts[:-2], accounts)

@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-from keystead.core.policy.budget import Budget
+from keystead.core.policy.budget import PolicyEvaluationBudget
 from keystead.core.policy.patterns import compile_matcher, match_anything, parse_pattern
 
 MATCHES = {
@@ -53,13 +53,13 @@ DIFFERS = {
 @pytest.mark.parametrize(("written", "text"), MATCHES.values(), ids=MATCHES.keys())
 def test_matches(written: str, text: str) -> None:
     """The pattern matches the text."""
-    assert compile_matcher(parse_pattern(written))(text, Budget())
+    assert compile_matcher(parse_pattern(written))(text, PolicyEvaluationBudget())
 
 
 @pytest.mark.parametrize(("written", "text"), DIFFERS.values(), ids=DIFFERS.keys())
 def test_differs(written: str, text: str) -> None:
     """The pattern does not match the text."""
-    assert not compile_matcher(parse_pattern(written))(text, Budget())
+    assert not compile_matcher(parse_pattern(written))(text, PolicyEvaluationBudget())
 
 
 def test_agrees_with_regular_expressions_on_every_short_text() -> None:
@@ -80,14 +80,14 @@ def test_agrees_with_regular_expressions_on_every_short_text() -> None:
     for written in words("ab*?", 4):
         expression = re.compile(re.escape(written).replace(r"\*", ".*").replace(r"\?", "."))
         match = compile_matcher(parse_pattern(written))
-        assert [bool(expression.fullmatch(text)) for text in texts] == [match(text, Budget()) for text in texts], (
-            written
-        )
+        assert [bool(expression.fullmatch(text)) for text in texts] == [
+            match(text, PolicyEvaluationBudget()) for text in texts
+        ], written
 
 
 def test_matching_the_largest_patterns_terminates() -> None:
     """A backtracking matcher would take forever on thousands of wildcards."""
-    text, budget = "a" * 8_000, Budget(10_000_000)
+    text, budget = "a" * 8_000, PolicyEvaluationBudget(10_000_000)
     assert not compile_matcher(parse_pattern("*a" * 10_000 + "b"))(text, budget)
     assert not compile_matcher(parse_pattern("*" + "a?" * 2_000 + "b*"))(text, budget)
     assert compile_matcher(parse_pattern("*a" * 4_000))(text, budget)

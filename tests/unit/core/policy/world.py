@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from keystead.core.policy.budget import MAX_EVALUATION_STEPS, Budget
+from keystead.core.policy.budget import MAX_EVALUATION_STEPS, PolicyEvaluationBudget
 from keystead.core.policy.compiled import CompiledPolicy, compile_policy
 from keystead.core.policy.condition_keys import ConditionValue
 from keystead.core.policy.decision import Allow, ExplicitDeny, PolicyDecision
@@ -64,7 +64,9 @@ def format_policy(*statements: Json, version: str = "2012-10-17") -> str:
 def key_policy(*statements: Json, version: str = "2012-10-17") -> CompiledPolicy:
     """Return a compiled key policy, without a limit on its cost."""
     return compile_policy(
-        parse_policy(format_policy(*statements, version=version), budget=Budget(10 * MAX_EVALUATION_STEPS))
+        parse_policy(
+            format_policy(*statements, version=version), budget=PolicyEvaluationBudget(10 * MAX_EVALUATION_STEPS)
+        )
     )
 
 

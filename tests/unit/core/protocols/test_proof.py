@@ -5,7 +5,13 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from keystead.core.protocols.proof import MAX_CLOCK_SKEW_MS, PROOF_LIFETIME_MS, Claims, derive_proof_key, verify_proof
+from keystead.core.protocols.proof import (
+    MAX_CLOCK_SKEW_MS,
+    PROOF_LIFETIME_MS,
+    Claims,
+    derive_authentication_mac_key,
+    verify_proof,
+)
 from keystead.errors import FormatError, ProofExpired, ProofForged, Refusal, WrongAudience, WrongBody
 from keystead.identifiers import OperatorId
 from keystead.primitives.digest import Mac, sha256
@@ -167,6 +173,6 @@ def test_garbage_is_refused(garbage: bytes) -> None:
 def test_a_proof_key_follows_from_the_session_key() -> None:
     """Both ends derive the same key, and it is not the session key."""
     key, again = bytearray(32), bytearray(32)
-    derive_proof_key(KEY, key)
-    derive_proof_key(KEY, again)
+    derive_authentication_mac_key(KEY, key)
+    derive_authentication_mac_key(KEY, again)
     assert key == again != KEY

@@ -9,7 +9,7 @@ from keystead.core.keys.metadata import DAY_MS, KeyMetadata, MultiRegionState
 from keystead.core.keys.record import KeyRecord, KeyTransaction, VerifiedKeyRecord
 from keystead.core.replication.applying import (
     apply_replication_message,
-    build_change_after_acknowledgement,
+    finish_step_waiting_for_replicas,
     has_pending_replication,
     stop_awaiting_primary,
 )
@@ -219,7 +219,7 @@ def test_a_primary_takes_its_next_step_once_replicas_allow_it(
     """``has_pending_replication`` reports the key then."""
     key = related(service, knows, **before)
     assert has_pending_replication(key.metadata) is bool(changed)
-    metadata = written(service, key, build_change_after_acknowledgement(service.vault, key, 1))
+    metadata = written(service, key, finish_step_waiting_for_replicas(service.vault, key, 1))
     assert {name: getattr(metadata, name) for name in changed} == changed
     assert (metadata is key.metadata) is not bool(changed)
 

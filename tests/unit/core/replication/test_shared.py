@@ -7,7 +7,7 @@ from keystead.core.keys.metadata import KeyMetadata, MultiRegionState
 from keystead.core.replication.shared import (
     get_primary_to_notify_of_deletion,
     is_pending_material_missing,
-    mark_for_replication,
+    record_regions_to_notify,
 )
 from keystead.identifiers import Region
 from tests.simulators.operations import REGION, SimulatedService
@@ -54,7 +54,7 @@ def test_a_primary_notifies_all_regions_and_a_replica_only_its_primary(metadata:
         (replica, replace(replica, multi_region=PRIMARY), 2, (THIRD, FAR)),
     ]
     for before, after, edition, unacknowledged in changes:
-        related = mark_for_replication(before, after).multi_region
+        related = record_regions_to_notify(before, after).multi_region
         assert related is not None
         assert (related.edition, related.unacknowledged) == (edition, unacknowledged)
 

@@ -30,7 +30,7 @@ def key(service: SimulatedService) -> VerifiedKeyRecord:
 @pytest.fixture
 def waiting(service: SimulatedService, key: VerifiedKeyRecord) -> VerifiedKeyRecord:
     """The same key with pending material for its second version."""
-    new = service.vault.generate_key_token(key.metadata, PENDING_VERSION_NUMBER)
+    new = service.vault.generate_encrypted_key_material(key.metadata, PENDING_VERSION_NUMBER)
     metadata = replace(key.metadata, pending=build_key_version(new, 7, "ON_DEMAND"))
     return replace(key, metadata=metadata, tokens={**key.tokens, PENDING_VERSION_NUMBER: new.change.token})
 

@@ -80,7 +80,7 @@ class World:
 
         async def work() -> None:
             for job in jobs or (*self.copies, self.delivery, self.removal):
-                await job.update(await self.module.trail.fetch_status())
+                await job.remove_expired_audit_files(await self.module.trail.fetch_status())
 
         asyncio.run(work())
 
@@ -390,7 +390,7 @@ def test_only_the_same_trail_continues() -> None:
     module.write_parts(1)
     first, second = (module.host.log.read(part) for part in (1, 2))
     archived = archiving.verify_audit_file(first)
-    assert archiving.continues_archived_file(second, archived)
-    assert archiving.continues_archived_file(first, archived)
-    assert not archiving.continues_archived_file(second, archiving.verify_audit_file(other.host.log.read(2)))
-    assert not archiving.continues_archived_file(first, archiving.verify_audit_file(second))
+    assert archiving.is_last_or_next_file_in_archive(second, archived)
+    assert archiving.is_last_or_next_file_in_archive(first, archived)
+    assert not archiving.is_last_or_next_file_in_archive(second, archiving.verify_audit_file(other.host.log.read(2)))
+    assert not archiving.is_last_or_next_file_in_archive(first, archiving.verify_audit_file(second))

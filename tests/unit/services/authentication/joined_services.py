@@ -13,7 +13,7 @@ from keystead.persistence.shared_store import IDENTITY_STORE_NAME
 from keystead.services.authentication.credentials import CredentialStore
 from keystead.services.authentication.handover import IdentityStorePeerHandler
 from keystead.services.authentication.server import ClientConnection
-from keystead.services.authentication.sharing import StoreSynchronizer, update_store_keys
+from keystead.services.authentication.sharing import IdentityStoreSynchronizer, update_encryption_keys
 from keystead.transport.clients.identity_store_client import IdentityStoreClient
 from keystead.transport.modules.session_keeper import OperatorIdentity
 from tests.simulators.parties import person
@@ -137,14 +137,14 @@ class Host:
         self.credentials = CredentialStore(self.disk, SEEDED_RANDOMNESS)
         self.credentials.file.publish = self._publish
         self.credentials.set_before_write_hook(self._add_to_history)
-        self.sharing = StoreSynchronizer(self.credentials, self.disk, self.problems.append, self.merges.append)
+        self.sharing = IdentityStoreSynchronizer(self.credentials, self.disk, self.problems.append, self.merges.append)
         nobody: Any = None
         handover = IdentityStorePeerHandler(
             self.credentials,
             lambda: self.domain.state,
             self.identity.operator,
             self.identity.key,
-            [self.key_stores.public.ed25519],
+            [self.key_stores.public_key.ed25519],
         )
         self.wire.services[self.name] = lambda: ClientConnection(
             nobody, nobody, nobody, lambda: self.domain.state, handover, SettableClock(), SEEDED_RANDOMNESS
@@ -169,7 +169,7 @@ class Host:
 
     async def join(self, other):
         """Get the identity store from another host, as a new host does."""
-        given = await self.client(other).fetch_newer(0, b"")
+        given = await self.client(other).fetch_identity_store_if_newer(0, b"")
         assert given is not None
         assert given.key is not None
         self.disk.write(format_sealed_file_name(IDENTITY_STORE_NAME), given.sealed)
@@ -184,7 +184,7 @@ class Host:
     def follow(self, domain=None, renewed=None, now=DEFAULT_TIME_MS):
         """Follow the newest state of the domain, or an older one; return whether the keys were replaced."""
         own = self.identity.operator
-        return update_store_keys(self.credentials, own, (domain or self.domain).state, renewed or {}, now)
+        return update_encryption_keys(self.credentials, own, (domain or self.domain).state, renewed or {}, now)
 
     def register_ben(self):
         """Give a user an access key; return its id."""

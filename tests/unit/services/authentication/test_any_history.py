@@ -42,7 +42,7 @@ class History:
         else:
             self.change(host)
         for one in self.hosts:
-            generation = one.sharing.file.parse_generation(one.sharing.file.sealed)
+            generation = one.sharing.file.parse_generation(one.sharing.file.ciphertext)
             assert generation >= self.generations[one.name]
             self.generations[one.name] = generation
 
@@ -79,4 +79,4 @@ def test_no_host_goes_back():
                 history.step()
             history.settle()
             assert [host.credentials.identities for host in history.hosts] == [history.newest] * 3
-            assert len({host.sharing.file.sealed for host in history.hosts}) == 1
+            assert len({host.sharing.file.ciphertext for host in history.hosts}) == 1

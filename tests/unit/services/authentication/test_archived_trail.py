@@ -11,8 +11,8 @@ from keystead.core.audit.reading import TrailReader
 from keystead.core.format_level import MAX_SUPPORTED_FORMAT_LEVEL
 from keystead.errors import NotWrittenDown
 from keystead.host.system import HostClock, HostDisk
-from keystead.persistence.domain_directory import publish_format_level
-from keystead.services.authentication.audit_trail import ArchivableIdentityTrail, IdentityAuditTrail
+from keystead.persistence.domain_directory import publish_data_format_level
+from keystead.services.authentication.audit_trail import AuditTrailViewForArchiver, IdentityAuditTrail
 from tests.simulators.identity_trail import AUDIT_EVENT, KEY, SERVICE, read_host_audit_trail
 
 LATER = 1_000_000
@@ -21,30 +21,30 @@ LATER = 1_000_000
 @pytest.fixture
 def trail(tmp_path: Path) -> Iterator[IdentityAuditTrail]:
     """Return the trail as the running service writes it."""
-    publish_format_level(HostDisk(tmp_path / "domain", public=True), MAX_SUPPORTED_FORMAT_LEVEL)
+    publish_data_format_level(HostDisk(tmp_path / "domain", public=True), MAX_SUPPORTED_FORMAT_LEVEL)
     with open_identity_trail(tmp_path, KEY, tmp_path) as trail:
         yield trail
 
 
 @pytest.fixture
-def archived(tmp_path: Path) -> ArchivableIdentityTrail:
+def archived(tmp_path: Path) -> AuditTrailViewForArchiver:
     """Return it as the archiver gets it."""
     return open_trail_for_archiver(tmp_path, KEY, tmp_path / "domain")
 
 
-def finish(archived: ArchivableIdentityTrail) -> int:
+def finish(archived: AuditTrailViewForArchiver) -> int:
     """Finish the current part; return the number of the last finished one."""
-    archived.rotate_file_if_older(HostClock().now() + LATER)
+    archived.rotate_file_if_started_before(HostClock().now() + LATER)
     return archived.last_finished_file_number
 
 
 def test_a_part_is_finished_while_others_write(
-    trail: IdentityAuditTrail, archived: ArchivableIdentityTrail, tmp_path: Path
+    trail: IdentityAuditTrail, archived: AuditTrailViewForArchiver, tmp_path: Path
 ) -> None:
     """They go on in the next one. An empty part is never finished."""
     assert finish(archived) == 0
     trail.record(AUDIT_EVENT)
-    archived.rotate_file_if_older(HostClock().now() - LATER)
+    archived.rotate_file_if_started_before(HostClock().now() - LATER)
     assert (archived.last_finished_file_number, archived.get_disk_usage().oldest) == (0, 1)
     assert [finish(archived) for _ in range(3)] == [1, 1, 1]
     trail.record(AUDIT_EVENT)
@@ -56,12 +56,14 @@ def test_a_part_is_finished_while_others_write(
     assert (len(found), reader.signed, reader.part) == (4, 4, 3)
 
 
-def test_what_is_archived_can_go(trail: IdentityAuditTrail, archived: ArchivableIdentityTrail, tmp_path: Path) -> None:
+def test_what_is_archived_can_go(
+    trail: IdentityAuditTrail, archived: AuditTrailViewForArchiver, tmp_path: Path
+) -> None:
     """The rest is a valid trail, and goes on."""
     trail.record(AUDIT_EVENT)
     finish(archived)
     content = archived.read(1, 0, archiving.MAX_CHUNK_BYTES)
-    archived.remove(1, archiving.verify_audit_file(content).digest)
+    archived.remove_oldest_file(1, archiving.verify_audit_file(content).digest)
     trail.record(AUDIT_EVENT)
     folder = tmp_path / format_trail_directory_name(SERVICE.operator.id)
     assert [path.name for path in folder.iterdir()] == ["2.log"]
@@ -70,7 +72,7 @@ def test_what_is_archived_can_go(trail: IdentityAuditTrail, archived: Archivable
 
 
 def test_the_archiver_waits_for_nobody(
-    trail: IdentityAuditTrail, archived: ArchivableIdentityTrail, tmp_path: Path
+    trail: IdentityAuditTrail, archived: AuditTrailViewForArchiver, tmp_path: Path
 ) -> None:
     """A command that was stopped while it writes must not stop the service, which answers the archiver itself."""
     trail.record(AUDIT_EVENT)
@@ -82,16 +84,16 @@ def test_the_archiver_waits_for_nobody(
 
 
 def test_nothing_is_archived_before_the_upgrade_is_finished(
-    trail: IdentityAuditTrail, archived: ArchivableIdentityTrail, tmp_path: Path
+    trail: IdentityAuditTrail, archived: AuditTrailViewForArchiver, tmp_path: Path
 ) -> None:
     """Earlier versions read the same archives, and would take this for a damaged trail."""
-    publish_format_level(HostDisk(tmp_path / "domain", public=True), 2)
+    publish_data_format_level(HostDisk(tmp_path / "domain", public=True), 2)
     trail.record(AUDIT_EVENT)
     assert (finish(archived), archived.get_disk_usage().oldest) == (0, 0)
 
 
 def test_a_trail_can_be_moved_as_a_whole(
-    trail: IdentityAuditTrail, archived: ArchivableIdentityTrail, tmp_path: Path
+    trail: IdentityAuditTrail, archived: AuditTrailViewForArchiver, tmp_path: Path
 ) -> None:
     """That is what an operator does with one that was changed. Without its newest part alone, it gets no more."""
     folder = tmp_path / format_trail_directory_name(SERVICE.operator.id)

@@ -169,7 +169,7 @@ def test_a_role_that_a_command_has_just_registered_can_be_taken(service):
     for trusted in (user("eve"), user("alice")):
         service.role(APP, statement(trusted))
         service.take(service.keys[trusted], APP)
-    assert serving.store_without_secrets.identities[-1].arn == APP
+    assert serving.contents_without_secrets.identities[-1].arn == APP
 
 
 def test_conditions_of_a_trust_policy_hold(service):

@@ -11,7 +11,7 @@ from botocore.crt.auth import CrtSigV4AsymAuth
 from msgspec.structs import replace
 
 from keystead.core.identities.principals import AccessKey, add_access_key
-from keystead.core.protocols.authentication import AuthenticatedVerdict, AuthenticationRequest, DenialVerdict
+from keystead.core.protocols.authentication import AuthenticationRequest, AuthenticationSuccess, RequestDenial
 from keystead.core.protocols.proof import AuthenticationProofIssuer, verify_proof
 from keystead.errors import ServiceError, WrongBody, WrongSignature
 from keystead.identifiers import AccountId, OperatorId, Region, root_arn
@@ -62,13 +62,13 @@ def signed(
 
 def judged(
     credentials: CredentialStore, request: AuthenticationRequest, now: int
-) -> AuthenticatedVerdict | DenialVerdict:
+) -> AuthenticationSuccess | RequestDenial:
     """Return the verdict on a request."""
     voucher = AuthenticationProofKey(AuthenticationProofIssuer(PROOF_KEY), b"the operator key token", 0)
     verdict = Authenticator(credentials, frozenset({REGION}), SystemRandomness()).authenticate(
         request, FRONT_END, {REGION: voucher}, now
     )
-    assert isinstance(verdict, AuthenticatedVerdict | DenialVerdict)
+    assert isinstance(verdict, AuthenticationSuccess | RequestDenial)
     return verdict
 
 
@@ -76,7 +76,7 @@ def test_a_module_verifies_what_the_client_signed(credentials: CredentialStore) 
     """By the public key, over the body that it executes. Another body needs another signature, whatever is proven."""
     request, now = signed(OWN)
     verdict = judged(credentials, request, now)
-    assert isinstance(verdict, AuthenticatedVerdict)
+    assert isinstance(verdict, AuthenticationSuccess)
     claims = verify_proof(Mac(PROOF_KEY), verdict.proof, FRONT_END, BODY, now)
     assert claims.signed is not None
     assert (claims.signed.signer, claims.signed.action, claims.signed.region) == (sha256(PUBLIC), "DescribeKey", REGION)
@@ -91,7 +91,7 @@ def test_a_module_verifies_what_the_client_signed(credentials: CredentialStore) 
 def test_requests_to_aws_sts_need_no_module(credentials: CredentialStore) -> None:
     request, now = signed(OWN, target="")
     verdict = judged(credentials, request, now)
-    assert isinstance(verdict, AuthenticatedVerdict)
+    assert isinstance(verdict, AuthenticationSuccess)
     assert verify_proof(Mac(PROOF_KEY), verdict.proof, FRONT_END, BODY, now).signed is None
 
 
@@ -99,7 +99,7 @@ def test_requests_to_aws_sts_need_no_module(credentials: CredentialStore) -> Non
 def test_a_signature_is_for_one_region(credentials: CredentialStore, region: str) -> None:
     """Whoever receives it could use it in others."""
     verdict = judged(credentials, *signed(OWN, region=region))
-    assert isinstance(verdict, DenialVerdict)
+    assert isinstance(verdict, RequestDenial)
     assert "AWS_SIGV4A_SIGNING_REGION_SET" in str(verdict.message)
 
 
@@ -108,7 +108,7 @@ def test_an_altered_request_is_not_authentic(credentials: CredentialStore) -> No
     values = tuple([value.replace(b"DescribeKey", b"DisableKey") for value in request.values])
     for altered in (replace(request, values=values), replace(request, body_digest=bytes(32))):
         verdict = judged(credentials, altered, now)
-        assert isinstance(verdict, DenialVerdict)
+        assert isinstance(verdict, RequestDenial)
         assert verdict.code == "InvalidSignatureException"
 
 
@@ -116,7 +116,7 @@ def test_an_asymmetric_key_has_no_shared_secret(credentials: CredentialStore) ->
     """Everybody could sign with the empty one that the register has, for AWS KMS and for objects."""
     for secret in ("", OWN.secret_key):
         verdict = judged(credentials, *signed(Credentials(OWN.access_key, secret), botocore.auth.SigV4Auth))
-        assert verdict == DenialVerdict(
+        assert verdict == RequestDenial(
             "InvalidSignatureException", "This access key signs with AWS Signature Version 4A, not 4."
         )
     found = credentials.find(OWN.access_key, None)
@@ -129,6 +129,6 @@ def test_an_ordinary_key_has_no_public_key(credentials: CredentialStore) -> None
     """The service could derive one, but modules would learn nothing from a signature that the service can make."""
     ordinary = credentials.identities[0].keys[0]
     verdict = judged(credentials, *signed(Credentials(ordinary.id, ordinary.secret.decode())))
-    assert verdict == DenialVerdict(
+    assert verdict == RequestDenial(
         "InvalidSignatureException", "This access key signs with AWS Signature Version 4, not 4A."
     )

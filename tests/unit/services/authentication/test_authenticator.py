@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from keystead.core.identities.principals import Identity, add_access_key, find_identity, put_identity, remove_identity
 from keystead.core.identities.session import StsSession
-from keystead.core.protocols.authentication import AuthenticatedVerdict, AuthenticationRequest, DenialVerdict
+from keystead.core.protocols.authentication import AuthenticationRequest, AuthenticationSuccess, RequestDenial
 from keystead.core.protocols.proof import (
     CONNECTION_CONDITION_KEYS,
     AuthenticationProofIssuer,
@@ -27,7 +27,11 @@ from keystead.host.system import HostClock
 from keystead.identifiers import AccountId, OperatorId, Region
 from keystead.primitives.digest import Mac
 from keystead.primitives.randomness import SystemRandomness
-from keystead.services.authentication.authenticator import UNAVAILABLE_VERDICT, AuthenticationProofKey, Authenticator
+from keystead.services.authentication.authenticator import (
+    MODULES_UNREACHABLE_ERROR,
+    AuthenticationProofKey,
+    Authenticator,
+)
 from keystead.services.authentication.credentials import CredentialStore
 from tests.simulators.front_end import split_headers
 from tests.simulators.simulated_host import MemoryDisk, SeededRandomness
@@ -84,7 +88,7 @@ def test_whoever_has_the_connection_decides_only_some_condition_keys() -> None:
     told, lied = (
         read_unverified_claims(verdict.proof).context
         for verdict in (authenticator.authenticate(one, FRONT_END, vouchers(), now) for one in (request, lies))
-        if isinstance(verdict, AuthenticatedVerdict)
+        if isinstance(verdict, AuthenticationSuccess)
     )
     assert {key for key in told | lied if told.get(key) != lied.get(key)} == CONNECTION_CONDITION_KEYS
 
@@ -94,7 +98,7 @@ def test_an_authentic_request_gets_a_proof_that_a_module_can_check() -> None:
     authenticator, credentials = authenticator_of()
     request, now = signed(credentials)
     verdict = authenticator.authenticate(request, FRONT_END, vouchers(), now)
-    assert isinstance(verdict, AuthenticatedVerdict)
+    assert isinstance(verdict, AuthenticationSuccess)
     assert (verdict.account, verdict.region) == (ACCOUNT, REGION)
 
     claims = verify_proof(Mac(PROOF_KEY), verdict.proof, FRONT_END, BODY, now)
@@ -120,12 +124,12 @@ def test_a_request_that_concerns_another_region_is_proven_there_too() -> None:
     authenticator, credentials = authenticator_of()
     request, now = signed(credentials, "TrentService.ReplicateKey")
     request = replace(request, other_region="us-west-2")
-    assert authenticator.authenticate(request, FRONT_END, vouchers(), now) == UNAVAILABLE_VERDICT
+    assert authenticator.authenticate(request, FRONT_END, vouchers(), now) == MODULES_UNREACHABLE_ERROR
     both = vouchers() | {
         "us-west-2": AuthenticationProofKey(AuthenticationProofIssuer(bytes(32)), b"the token of that region", 4)
     }
     verdict = authenticator.authenticate(request, FRONT_END, both, now)
-    assert isinstance(verdict, AuthenticatedVerdict)
+    assert isinstance(verdict, AuthenticationSuccess)
     assert (verdict.voucher, verdict.region) == (4, "us-west-2")
     claims = verify_proof(Mac(bytes(32)), verdict.proof, FRONT_END, BODY, now)
     assert (claims.region, claims.other_region) == (REGION, "us-west-2")
@@ -179,9 +183,9 @@ def test_no_two_proofs_have_the_same_id() -> None:
     assert len(ids) == 600
 
 
-def code_of(verdict: AuthenticatedVerdict | DenialVerdict) -> str:
+def code_of(verdict: AuthenticationSuccess | RequestDenial) -> str:
     """Return the error's name of a denial."""
-    assert isinstance(verdict, DenialVerdict)
+    assert isinstance(verdict, RequestDenial)
     return verdict.code
 
 
@@ -226,10 +230,12 @@ def test_a_proof_is_made_with_the_voucher_of_the_region_that_was_signed_for() ->
     request, now = signed(credentials)
     other = AuthenticationProofKey(AuthenticationProofIssuer(bytes(32)), b"of another region", 0)
     verdict = authenticator.authenticate(request, FRONT_END, {Region("eu-west-1"): other, **vouchers()}, now)
-    assert isinstance(verdict, AuthenticatedVerdict)
+    assert isinstance(verdict, AuthenticationSuccess)
     assert verdict.voucher == 3
     verify_proof(Mac(PROOF_KEY), verdict.proof, FRONT_END, BODY, now)
-    assert authenticator.authenticate(request, FRONT_END, {Region("eu-west-1"): other}, now) is UNAVAILABLE_VERDICT
+    assert (
+        authenticator.authenticate(request, FRONT_END, {Region("eu-west-1"): other}, now) is MODULES_UNREACHABLE_ERROR
+    )
 
 
 ALICE = f"arn:aws:iam::{ACCOUNT}:user/staff/alice"
@@ -263,16 +269,18 @@ def session_of(store: CredentialStore, arn: str, issued: int, **members: Any) ->
     return Credentials(session.key.id, session.key.secret.decode(), store.create_session_token(session))
 
 
-def verdict_on(store: CredentialStore, credentials: Credentials, late: int = 0) -> AuthenticatedVerdict | DenialVerdict:
+def verdict_on(
+    store: CredentialStore, credentials: Credentials, late: int = 0
+) -> AuthenticationSuccess | RequestDenial:
     """Return what becomes of a request that is signed with them, and judged so many milliseconds later."""
     request, now = signed(credentials)
     authenticator = Authenticator(store, frozenset({REGION}), SystemRandomness())
     return authenticator.authenticate(request, FRONT_END, vouchers(), now + late)
 
 
-def claims_of(verdict: AuthenticatedVerdict | DenialVerdict) -> Claims:
+def claims_of(verdict: AuthenticationSuccess | RequestDenial) -> Claims:
     """Return what an authentic request's proof says."""
-    assert isinstance(verdict, AuthenticatedVerdict), verdict
+    assert isinstance(verdict, AuthenticationSuccess), verdict
     return read_unverified_claims(verdict.proof)
 
 

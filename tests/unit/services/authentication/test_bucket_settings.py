@@ -6,7 +6,7 @@ import msgspec
 import pytest
 
 from keystead.core.objects.documents import encode_document
-from keystead.primitives.labels import Label
+from keystead.primitives.labels import DomainSeparationLabel
 from keystead.primitives.sealing import NONCE_BYTES, unseal
 from tests.unit.services.authentication.test_storage_requests import OWNER, STRANGER, Service
 
@@ -119,8 +119,8 @@ def test_before_the_upgrade_is_finished_records_keep_the_released_format(service
     )
     assert service.refused("DELETE", "/bucket?ownershipControls=") == "InvalidRequest"
     change(service, "PUT", "encryption", format_encryption(SSEAlgorithm="aws:kms", KMSMasterKeyID="alias/mine"))
-    key, sealed = service.credentials.store_without_identities.bucket_keys[0].secret, service.record[1:]
+    key, sealed = service.credentials.contents_without_identities.bucket_keys[0].secret, service.record[1:]
     fields = msgspec.msgpack.decode(
-        unseal(key, Label.BUCKET, sealed[:NONCE_BYTES], sealed[NONCE_BYTES:], b"\x01bucket")
+        unseal(key, DomainSeparationLabel.BUCKET, sealed[:NONCE_BYTES], sealed[NONCE_BYTES:], b"\x01bucket")
     )
     assert fields[4:] == ["", f"arn:aws:kms:us-east-1:{OWNER}:alias/mine"]

@@ -9,9 +9,9 @@ from keystead.core.identities.store import SealingKeyPurpose
 from keystead.errors import FormatError, NeedsHigherLevel, SealError, UnknownSealingKey
 from keystead.identifiers import AccountId
 from keystead.persistence.sealed_file import SealedFile
-from keystead.primitives.labels import Label
+from keystead.primitives.labels import DomainSeparationLabel
 from keystead.primitives.randomness import SystemRandomness
-from keystead.services.authentication.credentials import MAX_CACHE_MISS_FILE_READS, CredentialStore
+from keystead.services.authentication.credentials import MAX_RELOADS_BETWEEN_REFRESHES, CredentialStore
 from tests.simulators.simulated_host import DEFAULT_TIME_MS, MemoryDisk, SeededRandomness
 
 ACCOUNT = AccountId("123456789012")
@@ -130,7 +130,9 @@ def test_an_inactive_access_key_authenticates_nobody() -> None:
 def test_a_register_of_version_0_2_stays_one_and_refuses_what_that_version_would_ignore() -> None:
     """Until its keys are replaced. A refused change changes nothing."""
     disk, bob = disk_of(), Identity(f"arn:aws:iam::{ACCOUNT}:user/bob", "AIDABOB")
-    SealedFile(disk, "credentials", Label.CREDENTIALS, SystemRandomness()).save(msgpack.encode([astuple(bob)[:7]]))
+    SealedFile(disk, "credentials", DomainSeparationLabel.CREDENTIALS, SystemRandomness()).save(
+        msgpack.encode([astuple(bob)[:7]])
+    )
     store = CredentialStore(disk, SystemRandomness())
     managed = (replace(bob, managed=("arn:aws:iam::123456789012:policy/read",)),)
     with pytest.raises(NeedsHigherLevel):
@@ -162,7 +164,7 @@ def test_who_invents_access_keys_does_not_have_the_register_read_each_time() -> 
     before = disk.reads
     for number in range(1_000):
         assert store.find(f"AKIA{number:016}", None) is None
-    assert disk.reads - before == MAX_CACHE_MISS_FILE_READS
+    assert disk.reads - before == MAX_RELOADS_BETWEEN_REFRESHES
     access_key_id, _ = CredentialStore(disk, SystemRandomness()).create_root(ACCOUNT)
     assert store.find(access_key_id, None) is None
     store.refresh()

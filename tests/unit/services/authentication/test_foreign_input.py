@@ -79,7 +79,7 @@ def test_an_unusable_register_of_key_stores_is_not_written():
     file = KeyStoreRegistry(disk, SEEDED_RANDOMNESS).file
     with pytest.raises(FormatError):
         file.replace_from_peer(file.seal(b"\xc1", 9))
-    assert file.sealed is None
+    assert file.ciphertext is None
 
 
 def test_an_unexpected_error_with_fetched_keys_is_reported_without_its_message():

@@ -38,7 +38,7 @@ def lose_commits(hosts, change):
 def settle(hosts):
     for _ in range(4):
         hosts.look()
-    assert {host.credentials.file.sealed for host in hosts.all} == {hosts.database.row[1]}
+    assert {host.credentials.file.ciphertext for host in hosts.all} == {hosts.database.row[1]}
 
 
 @pytest.mark.parametrize("changes_elsewhere", [1, 3])
@@ -93,12 +93,12 @@ def test_keys_that_both_sides_replaced_are_merged_into_new_ones():
         hosts, lambda: first.credentials.replace_keys(SealingKeyPurpose, DEFAULT_TIME_MS, revoke_sessions=True)
     )
     second.credentials.replace_keys(SealingKeyPurpose, DEFAULT_TIME_MS)
-    sides = [host.credentials.store_without_identities for host in (first, second)]
+    sides = [host.credentials.contents_without_identities for host in (first, second)]
     file_keys = {bytes(host.credentials.file.key.view) for host in (first, second)}
     bucket = Bucket(name="photos", account=ACCOUNT, region=Region("eu-central-1"), created=DEFAULT_TIME_MS)
     records = [encrypt_bucket_record(bucket, side.bucket_keys, SEEDED_RANDOMNESS) for side in sides]
     settle(hosts)
-    merged = first.credentials.store_without_identities
+    merged = first.credentials.contents_without_identities
     assert bytes(first.credentials.file.key.view) not in file_keys
     assert not {key.secret for key in merged.session_keys} & {key.secret for key in sides[1].session_keys}
     for record, side in zip(records, sides, strict=True):

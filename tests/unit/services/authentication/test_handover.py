@@ -12,7 +12,7 @@ from keystead.core.protocols.authentication import IdentityStoreResponse
 from keystead.errors import KeysteadError, PeerUnavailable
 from keystead.persistence.sealed_file import SealedFile
 from keystead.primitives.hpke import RecipientKey
-from keystead.primitives.labels import Label
+from keystead.primitives.labels import DomainSeparationLabel
 from tests.simulators.parties import person
 from tests.unit.services.authentication.joined_services import ACCOUNT, SEEDED_RANDOMNESS, Database, Domain, Host, Wire
 
@@ -68,7 +68,7 @@ def test_a_host_that_left_gets_nothing_from_one_that_has_not_heard_of_it():
     joining.domain.set_operators(first.person, second.person)
     assert first.follow()
     asyncio.run(second.look("a"))
-    assert second.credentials.file.sealed == first.credentials.file.sealed
+    assert second.credentials.file.ciphertext == first.credentials.file.ciphertext
     assert not second.follow()  # nor does it take the removed one for a new one
     with pytest.raises(PeerUnavailable):
         asyncio.run(third.client("b").fetch_newer(0, b""))
@@ -79,7 +79,7 @@ def test_who_relays_a_request_cannot_change_it(what):
     """Above all not to whom the key is sealed."""
     joining = Joining()
     joining.first.follow()
-    other = RecipientKey.generate(SEEDED_RANDOMNESS).public
+    other = RecipientKey.generate(SEEDED_RANDOMNESS).public_key
     changes = {"recipient": other, "generation": 5, "key_id": b"another", "nonce": bytes(32)}
 
     def relayed(to, message):
@@ -102,7 +102,7 @@ def test_who_relays_an_answer_cannot_change_or_repeat_it():
     answers: list[bytes] = []
 
     def changed(decoded):
-        return replace(decoded, sealed_store=false.credentials.file.sealed)
+        return replace(decoded, sealed_store=false.credentials.file.ciphertext)
 
     def repeated(decoded):
         answers.append(authentication.encode(decoded))
@@ -126,7 +126,7 @@ def test_a_service_of_version_0_2_gets_the_key_of_a_register_that_it_reads():
     host = joining.first
     host.disk.remove("credentials.sealed")
     joining.database.row = None
-    SealedFile(host.disk, "credentials", Label.CREDENTIALS, SEEDED_RANDOMNESS).save(msgpack.encode(()))
+    SealedFile(host.disk, "credentials", DomainSeparationLabel.CREDENTIALS, SEEDED_RANDOMNESS).save(msgpack.encode(()))
     host.start()
     assert asyncio.run(_asked_as_before(joining)) == bytes(host.credentials.file.key.view)
     host.credentials.replace_keys((), 1)
@@ -153,12 +153,16 @@ async def _asked_as_before(joining):
     recipient, identity = RecipientKey.generate(SEEDED_RANDOMNESS), joining.second.identity
     channel = await joining.wire.connect("a", Asking())
     challenge = authentication.decode_message_to_peer_service(received.pop())
-    signature = identity.key.sign_ed25519(Label.REGISTER_KEY_REQUEST, challenge.nonce + recipient.public)
+    signature = identity.key.sign_ed25519(
+        DomainSeparationLabel.REGISTER_KEY_REQUEST, challenge.nonce + recipient.public_key
+    )
     channel.send(
-        authentication.encode(authentication.IdentityStoreKeyRequest(identity.operator, recipient.public, signature))
+        authentication.encode(
+            authentication.IdentityStoreKeyRequest(identity.operator, recipient.public_key, signature)
+        )
     )
     if not received:
         return None
     answer = authentication.decode_message_to_peer_service(received.pop())
-    with recipient.open(Label.REGISTER_KEY.value, answer.sealed) as key:
+    with recipient.open(DomainSeparationLabel.REGISTER_KEY.value, answer.sealed) as key:
         return bytes(key.view)

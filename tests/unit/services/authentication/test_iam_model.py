@@ -99,7 +99,7 @@ class World:
     def restore(self) -> None:
         """Undo what a test did."""
         self._kept = self._first
-        self.clients.credentials.store(self._first)
+        self.clients.credentials.save_new_version(self._first)
 
     def code(self, operation: OperationModel, given: dict[str, Any], client: Any = None) -> str:
         """Return the code of the error that a request gets, empty if it succeeds. Nothing stays changed."""
@@ -108,7 +108,7 @@ class World:
         except ClientError as error:
             return str(error.response["Error"]["Code"])
         if OPERATIONS[IAM_SERVICE_NAME, operation.name].mutates:
-            self.clients.credentials.store(self._kept)
+            self.clients.credentials.save_new_version(self._kept)
         return ""
 
     def request(self, operation: OperationModel) -> dict[str, Any]:

@@ -261,7 +261,7 @@ def fill(clients: IdentityClients, account: str, size: int) -> None:
 @pytest.mark.parametrize(
     ("account", "size", "told"),
     [
-        (ACCOUNT, size_quotas.MAX_ACCOUNT_BYTES, "SizePerAccount"),
+        (ACCOUNT, size_quotas.MAX_IAM_BYTES_PER_ACCOUNT, "SizePerAccount"),
         ("444455556666", size_quotas.MAX_STORE_BYTES, "identity store is full"),
     ],
     ids=["by itself", "with others"],
@@ -278,11 +278,11 @@ def test_no_account_makes_the_register_too_long_for_other_hosts(
         root.create_user(UserName="kim")
     root.update_access_key(**key, Status="Inactive")
     root.delete_access_key(**key)
-    assert len(clients.credentials.file.sealed) < MAX_MESSAGE_BYTES
+    assert len(clients.credentials.file.ciphertext) < MAX_MESSAGE_BYTES
 
 
 def test_a_full_account_takes_no_room_from_another(clients: IdentityClients) -> None:
-    fill(clients, "444455556666", size_quotas.MAX_ACCOUNT_BYTES)
+    fill(clients, "444455556666", size_quotas.MAX_IAM_BYTES_PER_ACCOUNT)
     clients.client("iam").create_user(UserName="kim")
 
 

@@ -12,7 +12,7 @@ from keystead.core.identities.operations.paging import MAX_PAGE_BYTES
 from keystead.core.identities.principals import remove_identity
 from keystead.core.identities.request_quotas import RequestLimiter
 from keystead.errors import ServiceError
-from keystead.services.authentication.audit_trail import REVOCATION_RESERVE_BYTES, ChangeRecorder
+from keystead.services.authentication.audit_trail import RESERVED_DISK_SPACE_BYTES, ChangeRecorder
 from keystead.services.authentication.changes import lock_for_change
 from tests.simulators.identity_clients import ACCOUNT, IdentityClients
 from tests.simulators.identity_trail import AUDIT_EVENT, make_memory_trail, read_audit_trail
@@ -102,10 +102,10 @@ def test_a_quota_allows_its_burst_and_then_its_rate(quota: str, rate: float) -> 
 
 def test_a_long_response_counts_as_many_requests() -> None:
     limiter = RequestLimiter(request_quotas.DEFAULT_RATES, lambda: 0.0)
-    bill = request_quotas.QuotaCharge(limiter)
+    bill = request_quotas.RequestQuotaMeter(limiter)
     for _ in range(2):
-        bill.admit("iam", "account", mutates=False, is_root=False)
-    bill.charge_response(99 * request_quotas.RESPONSE_BYTES_PER_QUOTA_UNIT)
+        bill.count_request("iam", "account", mutates=False, is_root=False)
+    bill.count_response_bytes(99 * request_quotas.RESPONSE_BYTES_PER_EXTRA_REQUEST)
     assert count_admitted(limiter, request_quotas.IAM_READS_QUOTA, ("account", False)) == 400
 
 
@@ -116,7 +116,7 @@ def test_a_change_counts_in_proportion_to_the_store_and_a_read_does_not(monkeypa
     iam.create_user(UserName="large")
     statement = {"Effect": "Allow", "Action": "s3:*", "Resource": f"arn:aws:s3:::{'x' * 1_000}"}
     iam.put_user_policy(UserName="large", PolicyName="large", PolicyDocument=json.dumps({"Statement": statement}))
-    monkeypatch.setattr(request_quotas, "STORE_BYTES_PER_QUOTA_UNIT", 1_000)
+    monkeypatch.setattr(request_quotas, "REWRITTEN_BYTES_PER_EXTRA_REQUEST", 1_000)
     rates.update({request_quotas.IAM_CHANGES_QUOTA: 0.4, request_quotas.IAM_READS_QUOTA: 0.4})  # bursts of four
     tags = [{"Key": "a", "Value": "b"}]
     assert [try_call(iam.tag_user, UserName="large", Tags=tags) for _ in range(3)] == ["", "", "Throttling"]
@@ -143,12 +143,12 @@ def test_a_caller_who_has_filled_the_trail_can_be_revoked() -> None:
     def leave_free(size: float) -> None:
         log.get_disk_usage = lambda: usage._replace(free=int(size))
 
-    leave_free(REVOCATION_RESERVE_BYTES - 1)
+    leave_free(RESERVED_DISK_SPACE_BYTES - 1)
     assert try_call(culprit.list_users) == try_call(root.create_user, UserName="new") == "ServiceUnavailable"
     assert try_call(culprit.delete_user, UserName="culprit") == "ServiceUnavailable"
     assert log.get_disk_usage().size == usage.size == sum(map(len, log.files.values()))
     root.update_access_key(UserName="culprit", AccessKeyId=key["AccessKeyId"], Status="Inactive")
-    leave_free(REVOCATION_RESERVE_BYTES / 2 - 1)
+    leave_free(RESERVED_DISK_SPACE_BYTES / 2 - 1)
     assert try_call(root.delete_access_key, UserName="culprit", AccessKeyId=key["AccessKeyId"]) == "ServiceUnavailable"
     with lock_for_change(
         clients.disk, SeededRandomness(1, "host"), "", ChangeRecorder(make_memory_trail(log), AUDIT_EVENT)

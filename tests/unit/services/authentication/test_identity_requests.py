@@ -22,7 +22,7 @@ from keystead.core.protocols.sigv4.canonical import sign_post_request
 from keystead.errors import FormatError, RepositoryUnavailable, ServiceError
 from keystead.identifiers import AccountId, Region
 from keystead.primitives.digest import sha256
-from keystead.primitives.labels import Label
+from keystead.primitives.labels import DomainSeparationLabel
 from keystead.services.authentication.authenticator import SignatureVerifier
 from keystead.services.authentication.changes import lock_for_change
 from keystead.services.authentication.credentials import CredentialStore
@@ -40,7 +40,7 @@ VERSIONS = {"sts": "2011-06-15", "iam": "2010-05-08"}
 
 def create_user(asked, request):
     """Make a user, if the caller may."""
-    arn = f"arn:aws:iam::{asked.signed_caller.account}:user/{request.user_name}"
+    arn = f"arn:aws:iam::{asked.authenticated_caller.account}:user/{request.user_name}"
     asked.authorize("iam:CreateUser", arn)
     user = Identity(arn, asked.generate_id("AIDA"))
     return IamResult(
@@ -264,7 +264,7 @@ class Connection:
         )
         self.served.on_channel_open(self)
         challenge: Any = authentication.decode_message_to_identity_service(self.sent.pop())
-        signature = one.key.sign_ed25519(Label.AUTHENTICATION_CHALLENGE, challenge.nonce)
+        signature = one.key.sign_ed25519(DomainSeparationLabel.AUTHENTICATION_CHALLENGE, challenge.nonce)
         self.send_to_service(authentication.ChallengeResponse(one.operator.id, signature))
         self.answered.clear()
 

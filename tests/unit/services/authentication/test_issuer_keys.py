@@ -18,7 +18,7 @@ from keystead.core.identities.issuers import (
 )
 from keystead.errors import ConflictError, PeerUnavailable
 from keystead.services.authentication.issuer_keys import (
-    MAX_WAITING_REQUESTS,
+    MAX_REQUESTS_AWAITING_DOWNLOAD,
     MIN_ON_DEMAND_INTERVAL_SECONDS,
     REFRESH_INTERVAL_SECONDS,
     RETRY_INTERVAL_SECONDS,
@@ -122,9 +122,10 @@ def test_few_requests_wait_for_keys() -> None:
     async def script() -> None:
         await asyncio.sleep(2)
         found = await asyncio.gather(
-            *(provider.followed.refresh_on_demand(URL) for _ in range(MAX_WAITING_REQUESTS + 2)), return_exceptions=True
+            *(provider.followed.refresh_on_demand(URL) for _ in range(MAX_REQUESTS_AWAITING_DOWNLOAD + 2)),
+            return_exceptions=True,
         )
-        assert found.count(True) == MAX_WAITING_REQUESTS
+        assert found.count(True) == MAX_REQUESTS_AWAITING_DOWNLOAD
         assert [type(one) for one in found if one is not True] == [PeerUnavailable] * 2
 
     provider.during(script)
@@ -180,9 +181,9 @@ def test_the_cause_of_a_failure_is_reported_until_a_fetch_succeeds() -> None:
 
     async def script() -> None:
         await asyncio.sleep(RETRY_INTERVAL_SECONDS + 0.5)  # the next attempt has begun
-        assert list_failures(provider.followed.list_samples()) == {URL: "it is away"}
+        assert list_failures(provider.followed.list_download_problems()) == {URL: "it is away"}
         await asyncio.sleep(RETRY_INTERVAL_SECONDS)
-        assert list(provider.followed.list_samples()) == []
+        assert list(provider.followed.list_download_problems()) == []
 
     provider.during(script)
 
@@ -193,7 +194,7 @@ def test_skipped_keys_are_named_or_counted() -> None:
 
     async def script() -> None:
         await asyncio.sleep(RETRY_INTERVAL_SECONDS)
-        *named, others = list_skipped_keys(provider.followed.list_samples(), URL)
+        *named, others = list_skipped_keys(provider.followed.list_download_problems(), URL)
         assert [text.partition(":")[0] for text in named] == [f"key enc-{number}" for number in range(10)]
         assert others == "2 more of its keys"
 

@@ -7,7 +7,7 @@ import pytest
 
 from keystead.core.domain.state import Permission
 from keystead.core.protocols import authentication
-from keystead.core.protocols.authentication import AuthenticatedVerdict, DenialVerdict, KmipRequest
+from keystead.core.protocols.authentication import AuthenticationSuccess, KmipRequest, RequestDenial
 from keystead.core.protocols.aws_json.kmip import GET_KMIP_OBJECT_OPERATION
 from keystead.core.protocols.proof import AuthenticationProofIssuer, read_unverified_claims
 from keystead.identifiers import AccountId, OperatorId, PrincipalArn, Region
@@ -20,7 +20,7 @@ REGION, FINGERPRINT, AUDIENCE = Region("eu-central-1"), bytes(range(32)), Operat
 HOLDER = AccessKeyHolder(PrincipalArn("arn:aws:iam::111122223333:user/nas"), AccountId("111122223333"), None, {}, ())
 
 
-def authenticate(fingerprint: bytes, action: str) -> AuthenticatedVerdict | DenialVerdict:
+def authenticate(fingerprint: bytes, action: str) -> AuthenticationSuccess | RequestDenial:
     """Return the verdict of a service that knows one certificate."""
     credentials: Any = SimpleNamespace(find_certificate_holder=lambda given, _: {FINGERPRINT: HOLDER}.get(given))
     authenticator = Authenticator(credentials, frozenset({REGION}), SeededRandomness(1, "a"))
@@ -33,7 +33,7 @@ def authenticate(fingerprint: bytes, action: str) -> AuthenticatedVerdict | Deni
 def test_the_proof_for_a_certificate_is_marked() -> None:
     """Modules recognize it by ``kms:ViaService``."""
     verdict = authenticate(FINGERPRINT, GET_KMIP_OBJECT_OPERATION)
-    assert isinstance(verdict, AuthenticatedVerdict)
+    assert isinstance(verdict, AuthenticationSuccess)
     claims = read_unverified_claims(verdict.proof)
     assert (claims.principal, claims.action, claims.body) == (HOLDER.principal, GET_KMIP_OBJECT_OPERATION, b"d" * 32)
     assert claims.context == {"aws:securetransport": "true", "aws:sourceip": "192.0.2.7", "kms:viaservice": "kmip"}
@@ -51,18 +51,18 @@ def test_the_proof_for_a_certificate_is_marked() -> None:
 def test_other_certificates_and_operations_get_no_proof(fingerprint: bytes, action: str, code: str) -> None:
     """Modules would refuse the operations too."""
     verdict = authenticate(fingerprint, action)
-    assert isinstance(verdict, DenialVerdict)
+    assert isinstance(verdict, RequestDenial)
     assert verdict.code == code
 
 
 @pytest.mark.parametrize(
     ("permission", "message"),
     [
-        (Permission.SERVE, authentication.KmipBatch(1, ())),
-        (Permission.IDENTIFY, authentication.KmipBatch(1, ())),
+        (Permission.SERVE, authentication.KmipRequestBatch(1, ())),
+        (Permission.IDENTIFY, authentication.KmipRequestBatch(1, ())),
         (Permission.SERVE, authentication.ClientCertificatesRequest()),
         (Permission.KMIP, authentication.AuthenticationBatch(1, ())),
-        (Permission.KMIP, authentication.StorageBatch(1, ())),
+        (Permission.KMIP, authentication.S3RequestBatch(1, ())),
         (Permission.KMIP, authentication.ResealBucketRecordsRequest(1, ())),
     ],
     ids=lambda value: getattr(value, "name", type(value).__name__),

@@ -10,8 +10,8 @@ from keystead.core.identities.last_used import LAST_USED_RESOLUTION_MS, LastUse,
 from keystead.core.identities.principals import Identity, LongTermKey
 from keystead.host.system import HostDisk
 from keystead.persistence import engine
-from keystead.persistence.shared_last_uses import read_last_used_times, replace_last_used_times
-from keystead.services.authentication.last_use_store import FILE_NAME, LastUseStore
+from keystead.persistence.shared_last_uses import read_credential_usage_times, replace_credential_usage_times
+from keystead.services.authentication.last_use_store import FILE_NAME, LastUsedTimeSynchronizer
 from tests.simulators.identity_clients import ACCOUNT, REGION, IdentityClients
 from tests.simulators.simulated_host import DEFAULT_TIME_MS
 from tests.unit.services.authentication.test_authenticator import FRONT_END, authenticator_of, signed, vouchers
@@ -78,7 +78,7 @@ class Process:
 
     def __init__(self, directory: Path, level: int = 4) -> None:
         self.tracker, self.identities, self.problems = LastUseTracker(), (USER,), []
-        self.store = LastUseStore(
+        self.store = LastUsedTimeSynchronizer(
             self.tracker, lambda: self.identities, lambda: HostDisk(directory), lambda: level, self.problems.append
         )
 
@@ -124,10 +124,10 @@ def test_hosts_share_uses_and_repair_a_database_that_lost_them(tmp_path: Path) -
             for process in (first.use("ONE"), second.use("TWO"), first):
                 await process.store.synchronize_database(database)
             assert first.tracker.uses.keys() == second.tracker.uses.keys() == {"ONE", "TWO"}
-            generation, content = await read_last_used_times(database)
-            await replace_last_used_times(database, generation - 1, b"from a host that was overtaken")
-            assert await read_last_used_times(database) == (generation, content)
-            await replace_last_used_times(database, generation, b"damaged")
+            generation, content = await read_credential_usage_times(database)
+            await replace_credential_usage_times(database, generation - 1, b"from a host that was overtaken")
+            assert await read_credential_usage_times(database) == (generation, content)
+            await replace_credential_usage_times(database, generation, b"damaged")
             for process in (first, third):
                 await process.store.synchronize_database(database)
 

@@ -9,7 +9,7 @@ from keystead.core.identities.store import SealingKey, SealingKeyPurpose
 from keystead.errors import ServiceError
 from keystead.identifiers import AccountId, root_arn
 from keystead.persistence.sealed_file import SealedFile
-from keystead.primitives.labels import Label
+from keystead.primitives.labels import DomainSeparationLabel
 from keystead.services.authentication.authenticator import SignatureVerifier
 from keystead.services.authentication.credentials import CredentialStore
 from keystead.services.authentication.session_tokens import seal_session
@@ -28,7 +28,7 @@ def service_of(*, version):
     disk = MemoryDisk(DICE)
     identities = tuple(Identity(arn, unique_id) for arn, unique_id in IDS.items())
     if version == "0.2":
-        SealedFile(disk, "credentials", Label.CREDENTIALS, DICE).save(msgpack.encode(identities))
+        SealedFile(disk, "credentials", DomainSeparationLabel.CREDENTIALS, DICE).save(msgpack.encode(identities))
         return CredentialStore(disk, DICE)
     store = CredentialStore(disk, DICE)
     store.replace_identities(identities)
@@ -37,7 +37,7 @@ def service_of(*, version):
 
 def session_of(arn, issued, **members):
     """Return a session that lasts an hour."""
-    key = AccessKey(f"ASIA{DICE.token(6).hex().upper()}", b"chosen by its maker")
+    key = AccessKey(f"ASIA{DICE.generate_bytes(6).hex().upper()}", b"chosen by its maker")
     fields = {"issued": issued, "expires": issued + HOUR, "name": "web" if arn == APP else "", **members}
     return StsSession(key=key, arn=arn, unique_id=IDS[arn], **fields)
 

@@ -4,7 +4,7 @@ from dataclasses import dataclass
 
 from keystead.core.protocols.module_session.handshake import Session
 from keystead.identifiers import Region
-from keystead.services.authentication.server import ModuleSessionProofKeySource
+from keystead.services.authentication.server import CachingMacKeyProvider
 from tests.simulators.modules import ModuleDomain
 
 NEAR, FAR = Region("eu-central-1"), Region("us-east-1")
@@ -21,17 +21,20 @@ def test_each_region_has_the_voucher_of_its_session() -> None:
     """In a place that never changes, and none while there is no session; a session's proof key is derived once."""
     domain = ModuleDomain(1).with_key()
     near, far = Sessions(), Sessions(domain.session("voucher"))
-    vouching = ModuleSessionProofKeySource({NEAR: near, FAR: far})
+    vouching = CachingMacKeyProvider({NEAR: near, FAR: far})
     assert set(vouching.get_proof_keys()) == {FAR}
     first = vouching.get_proof_keys()[FAR]
     assert far.current_session is not None
-    assert (first.index, vouching.get_tokens()) == (1, (b"", far.current_session.operator_key_token))
+    assert (first.index, vouching.get_session_tokens()) == (1, (b"", far.current_session.operator_key_token))
     near.current_session = domain.session("voucher")
     assert vouching.get_proof_keys()[FAR] is first
     assert vouching.get_proof_keys()[NEAR].index == 0
-    assert vouching.get_tokens() == (near.current_session.operator_key_token, far.current_session.operator_key_token)
+    assert vouching.get_session_tokens() == (
+        near.current_session.operator_key_token,
+        far.current_session.operator_key_token,
+    )
     far.current_session = domain.session("voucher")
     assert vouching.get_proof_keys()[FAR] is not first
     near.current_session = None
     assert set(vouching.get_proof_keys()) == {FAR}
-    assert vouching.get_tokens() == (b"", far.current_session.operator_key_token)
+    assert vouching.get_session_tokens() == (b"", far.current_session.operator_key_token)

@@ -6,7 +6,7 @@ from keystead.core.audit.blocks import AuditRecord, RecordBlock, encode_audited_
 from keystead.core.identities.differences import describe_differences
 from keystead.core.identities.principals import find_identity
 from keystead.core.identities.session import format_iso_time
-from keystead.core.protocols.proof import SharedClaims
+from keystead.core.protocols.proof import CallerClaims
 from keystead.identifiers import OperatorId
 from tests.simulators.identity_clients import ACCOUNT
 from tests.simulators.identity_trail import read_audit_trail
@@ -29,7 +29,7 @@ def read_key(response):
 def record_key_use(world, key):
     """Return the event that a module's trail has when these credentials use a key."""
     holder = world.credentials.find(key[0], key[2].encode()).holder
-    claims = SharedClaims(
+    claims = CallerClaims(
         holder.principal, ACCOUNT, "eu-central-1", "Decrypt", OperatorId(bytes(16)), {**holder.context}, holder.attached
     )
     return told(

@@ -54,7 +54,7 @@ def test_a_database_that_shows_an_old_register_withholds_no_revocation():
     went_back = [host.sharing.rollback_count for host in hosts.all]
     hosts.look()
     assert [host.sharing.rollback_count for host in hosts.all] == went_back
-    assert hosts.database.row[1] == first.credentials.file.sealed
+    assert hosts.database.row[1] == first.credentials.file.ciphertext
 
 
 def test_a_host_that_joins_takes_nothing_from_the_database():
@@ -80,7 +80,7 @@ def test_hosts_follow_a_replaced_key():
         asyncio.run(second.look())
         assert second.knows(hosts.key)  # with the register that it has, until another host gives the key
         hosts.look()
-        assert len({host.credentials.file.sealed for host in hosts.all}) == 1
+        assert len({host.credentials.file.ciphertext for host in hosts.all}) == 1
         assert hosts.knowing() == ["a", "b", "c"]
     third.revoke(hosts.key)
     hosts.look()
@@ -121,4 +121,4 @@ def test_a_service_behind_the_domain_removes_nobody():
     behind = Domain(first.person, second.person)
     assert behind.version < hosts.domain.version
     assert not first.follow(behind)
-    assert third.identity.operator in first.credentials.store_without_identities.holders.operators
+    assert third.identity.operator in first.credentials.contents_without_identities.holders.operators

@@ -13,7 +13,7 @@ from keystead.core.domain.state import Permission
 from keystead.core.identities.principals import Identity, LongTermKey
 from keystead.core.identities.trust import prepare_trust_policy
 from keystead.core.protocols import authentication
-from keystead.primitives.labels import Label
+from keystead.primitives.labels import DomainSeparationLabel
 from keystead.services.authentication.authenticator import AUTHENTIC_VERDICT, Authenticator
 from keystead.services.authentication.changes import lock_for_change
 from keystead.services.authentication.credentials import CredentialStore, SnapshotCache
@@ -149,7 +149,7 @@ def test_a_batch_with_a_new_access_key_waits_for_the_store_and_keeps_its_turn():
     old, now = signed(Credentials(*service.root))
     new, _ = signed(Credentials(*service.command.create_root(ACCOUNT)))
     state = SimpleNamespace(find_operator=lambda _id: front_end.operator)
-    vouching = SimpleNamespace(get_proof_keys=vouchers, get_tokens=tuple)
+    vouching = SimpleNamespace(get_proof_keys=vouchers, get_session_tokens=tuple)
     parts = [service.authenticator, None, vouching, lambda: state, None, SimpleNamespace(now=lambda: now), DICE]
     connection = ClientConnection(*parts)
 
@@ -157,7 +157,7 @@ def test_a_batch_with_a_new_access_key_waits_for_the_store_and_keeps_its_turn():
         responses = asyncio.Queue()
         connection.on_channel_open(SimpleNamespace(send=responses.put_nowait))
         challenge = authentication.decode_message_to_front_end(await responses.get())
-        signature = front_end.key.sign_ed25519(Label.AUTHENTICATION_CHALLENGE, challenge.nonce)
+        signature = front_end.key.sign_ed25519(DomainSeparationLabel.AUTHENTICATION_CHALLENGE, challenge.nonce)
         connection.on_channel_message(
             authentication.encode(authentication.ChallengeResponse(front_end.operator.id, signature))
         )

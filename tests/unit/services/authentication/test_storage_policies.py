@@ -6,8 +6,8 @@ import pytest
 from msgspec.structs import replace
 
 from keystead.core.identities.principals import Identity, put_identity
-from keystead.core.objects.missing_objects import LISTING_DENIED_MARKER
-from keystead.core.protocols.authentication import AllowVerdict, DenialVerdict
+from keystead.core.objects.missing_objects import CALLER_MAY_NOT_LIST_BUCKET
+from keystead.core.protocols.authentication import RequestDenial, S3AuthorizationSuccess
 from tests.unit.services.authentication.test_storage_requests import OWNER, STRANGER, Service, allow
 
 BUCKET_AND_OBJECTS = ["arn:aws:s3:::bucket", "arn:aws:s3:::bucket/*"]
@@ -39,7 +39,7 @@ def test_a_service_control_policy_can_keep_root_from_the_bucket_policy(service: 
     assert service.refused(method, "/bucket?policy=", OWNER, record=record, body=DENY_ALL) == "AccessDenied"
 
 
-def put_policy(service: Service, **statement: object) -> AllowVerdict | DenialVerdict:
+def put_policy(service: Service, **statement: object) -> S3AuthorizationSuccess | RequestDenial:
     """Return the verdict on a new bucket policy of one statement."""
     body = {"Version": "2012-10-17", "Statement": {"Effect": "Deny", "Principal": "*"} | statement}
     return service.ask("PUT", "/bucket?policy=", body=json.dumps(body).encode())
@@ -48,11 +48,11 @@ def put_policy(service: Service, **statement: object) -> AllowVerdict | DenialVe
 @pytest.mark.parametrize(
     ("action", "resource", "verdict"),
     [
-        ("s3:DeleteObject", "arn:aws:s3:::bucket", DenialVerdict),
-        (["s3:DeleteBucket", "s3:PutBucket*"], "arn:aws:s3:::bucket/*", DenialVerdict),
-        (["s3:DeleteBucket", "s3:DeleteObject"], "arn:aws:s3:::bucket/*", AllowVerdict),
-        ("s3:DeleteObject", "arn:aws:s3:::bucket*", AllowVerdict),
-        ("s3:PutBucketWebsite", "arn:aws:s3:::bucket", AllowVerdict),
+        ("s3:DeleteObject", "arn:aws:s3:::bucket", RequestDenial),
+        (["s3:DeleteBucket", "s3:PutBucket*"], "arn:aws:s3:::bucket/*", RequestDenial),
+        (["s3:DeleteBucket", "s3:DeleteObject"], "arn:aws:s3:::bucket/*", S3AuthorizationSuccess),
+        ("s3:DeleteObject", "arn:aws:s3:::bucket*", S3AuthorizationSuccess),
+        ("s3:PutBucketWebsite", "arn:aws:s3:::bucket", S3AuthorizationSuccess),
     ],
 )
 def test_a_deny_that_no_request_can_match_is_refused(
@@ -88,7 +88,7 @@ def test_only_callers_who_may_list_learn_that_an_object_is_missing(
     def listing(prefix: str) -> object:
         return allow("s3:ListBucket", "arn:aws:s3:::bucket", Condition={"StringLike": {"s3:prefix": prefix}})
 
-    cases = [((), LISTING_DENIED_MARKER), ((listing("b/*"),), LISTING_DENIED_MARKER), ((listing("a/*"),), "")]
+    cases = [((), CALLER_MAY_NOT_LIST_BUCKET), ((listing("b/*"),), CALLER_MAY_NOT_LIST_BUCKET), ((listing("a/*"),), "")]
     for number, (policies, content) in enumerate([*cases, ((allow("s3:ListBucket", "*"),), "")]):
         user = service.user(f"user-{number}", objects, *policies)
         assert service.permitted(method, target, user, headers=headers, source_record=service.record).content == content

@@ -16,7 +16,7 @@ from keystead.core.identities.principals import Identity, add_access_key, put_id
 from keystead.core.objects.buckets import decrypt_bucket_record
 from keystead.core.objects.data_keys import StoredDataKey
 from keystead.core.objects.documents import encode_document
-from keystead.core.protocols.authentication import AllowVerdict, DenialVerdict, StorageRequest
+from keystead.core.protocols.authentication import RequestDenial, S3AuthorizationSuccess, StorageRequest
 from keystead.core.protocols.proof import AuthenticationProofIssuer, verify_proof
 from keystead.core.protocols.sigv4.canonical import derive_signing_key
 from keystead.core.protocols.sigv4.s3 import SignedChunks, extract_expected_region
@@ -51,7 +51,7 @@ class Service:
         self.authorizer = StorageAuthorizer(
             self.credentials,
             SignatureVerifier(self.credentials),
-            lambda: self.credentials.store_without_identities.bucket_keys,
+            lambda: self.credentials.contents_without_identities.bucket_keys,
             [REGION, "eu-west-1"],
             randomness,
             format_level=lambda: self.level,
@@ -104,13 +104,13 @@ class Service:
     def permitted(self, *asked, **found):
         """Return a verdict that permits the request."""
         verdict = self.ask(*asked, **found)
-        assert isinstance(verdict, AllowVerdict), verdict
+        assert isinstance(verdict, S3AuthorizationSuccess), verdict
         return verdict
 
     def refused(self, *asked, **found):
         """Return the code of a verdict that refuses the request."""
         verdict = self.ask(*asked, **found)
-        assert isinstance(verdict, DenialVerdict), verdict
+        assert isinstance(verdict, RequestDenial), verdict
         return verdict.code
 
 
@@ -230,7 +230,7 @@ def test_the_default_key_is_made_in_the_name_of_its_owner(service):
         OWNER,
     )
     assert json.loads(request.body)["KeyId"] == "aws/s3"
-    assert claims.is_forwarded
+    assert claims.is_made_via_service
 
 
 def allow(action, resource, effect="Allow", **more):
@@ -359,7 +359,7 @@ def test_a_bucket_is_in_the_region_that_is_judged(service):
     made = service.permitted("PUT", "/new", body=body, record=b"")
     assert (
         made.content
-        == decrypt_bucket_record(made.record, "new", service.credentials.store_without_identities.bucket_keys).region
+        == decrypt_bucket_record(made.record, "new", service.credentials.contents_without_identities.bucket_keys).region
         == "eu-west-1"
     )
     here = {"StringEquals": {"aws:RequestedRegion": REGION}}
@@ -400,7 +400,7 @@ def test_a_bucket_belongs_to_whom_the_client_expects(service, header):
         headers = {"x-amz-copy-source": "bucket/old", header: owner}
         return service.ask("PUT", "/bucket/key", headers=headers, source_record=service.record, data_keys=(DATA_KEY,))
 
-    assert isinstance(copied(OWNER), AllowVerdict)
+    assert isinstance(copied(OWNER), S3AuthorizationSuccess)
     assert copied(STRANGER).code == "AccessDenied"
 
 
@@ -449,7 +449,7 @@ def test_the_source_of_a_copy_is_judged_with_its_own_conditions(service):
     in_theirs = {"Condition": {"StringEquals": {"aws:ResourceAccount": STRANGER}}}
     assert copied(service.user("partner", allow("s3:*", "*", **in_theirs), allow("kms:*", "*"))).code == "AccessDenied"
     keeper = service.user("keeper", *everything_but({"StringEquals": {"s3:VersionId": "7"}}))
-    assert isinstance(copied(keeper, "bucket/secret?versionId=8"), AllowVerdict)
+    assert isinstance(copied(keeper, "bucket/secret?versionId=8"), S3AuthorizationSuccess)
     assert copied(keeper, "bucket/secret?versionId=7").code == "AccessDenied"
     encrypted = {"Condition": {"StringEquals": {"s3:x-amz-server-side-encryption": "aws:kms"}}}
     writer = service.user("writer", allow("s3:GetObject", "*", **encrypted), allow("s3:PutObject", "*"))
@@ -532,14 +532,14 @@ def test_parts_have_the_access_control_list_of_their_upload(service):
 
 def test_parts_belong_under_the_key_that_a_policy_demands(service):
     """Whoever began the upload."""
-    for key, verdict in ((DATA_KEY.key_arn, AllowVerdict), (f"{DATA_KEY.key_arn[:-1]}0", DenialVerdict)):
+    for key, verdict in ((DATA_KEY.key_arn, S3AuthorizationSuccess), (f"{DATA_KEY.key_arn[:-1]}0", RequestDenial)):
         record = with_policy(service, {"StringNotEquals": {f"{ENCRYPTION}-aws-kms-key-id": key}})
         assert isinstance(service.ask("PUT", PART, record=record, data_keys=(DATA_KEY,)), verdict)
 
 
 def test_policies_may_demand_tls(service):
     """By its oldest version that the service accepts."""
-    for version, verdict in (("1.2", AllowVerdict), ("1.3", DenialVerdict)):
+    for version, verdict in (("1.2", S3AuthorizationSuccess), ("1.3", RequestDenial)):
         record = with_policy(service, {"NumericLessThan": {"s3:TlsVersion": version}})
         assert isinstance(service.ask("PUT", "/bucket/a", record=record), verdict)
 
@@ -577,6 +577,6 @@ def test_a_policy_is_about_its_bucket(service, resource, is_accepted):
     """A wildcard may cover others too, for which it means nothing."""
     body = json.dumps(allow("s3:*", resource, "Deny", Principal="*")).encode()
     verdict = service.ask("PUT", "/bucket?policy=", body=body)
-    assert isinstance(verdict, AllowVerdict if is_accepted else DenialVerdict)
+    assert isinstance(verdict, S3AuthorizationSuccess if is_accepted else RequestDenial)
     if is_accepted and resource != "arn:aws:s3:::bucket":
         assert service.refused("GET", "/bucket/a/1", record=verdict.record) == "AccessDenied"

@@ -60,7 +60,7 @@ class World(IdentityClients):
 
     def use(self, issuers: tuple[Issuer, ...]) -> None:
         """Store other issuers."""
-        self.credentials.store(replace(self.credentials.current, issuers=issuers))
+        self.credentials.save_new_version(replace(self.credentials.current, issuers=issuers))
 
     def take(self, shown: str | None = None, role: str = ARN, **parameters: Any) -> dict[str, Any]:
         """Take the role with a token."""

@@ -5,9 +5,9 @@ import asyncio
 import pytest
 
 from keystead.core.domain import domain_token
-from keystead.core.domain.change_request import AbandonToken, AddDomainKey, RemoveMember
-from keystead.core.domain.installation import InstallationStage, SubmissionDecision
-from keystead.core.protocols.coordination import InstallTokenRequest, sign_install_token_request
+from keystead.core.domain.change_request import AbandonPendingDomainToken, AddDomainKey, RemoveMember
+from keystead.core.domain.installation import SubmissionDecision, TokenInstallationStage
+from keystead.core.protocols.coordination import InstallDomainTokenRequest, sign_request_to_install_token
 from keystead.errors import InstallationDenied, StateMismatch
 from keystead.transport.clients.coordinator_client import abandon_installation
 from tests.simulators.coordination import CoordinationWorld, run_coordination_scenario
@@ -32,9 +32,9 @@ STEPS = [
 ]
 
 
-def abandoning(world: CoordinationWorld, request: InstallTokenRequest, *lost: bytes) -> bytes:
+def abandoning(world: CoordinationWorld, request: InstallDomainTokenRequest, *lost: bytes) -> bytes:
     """Return the quorum's request to abandon a token of version 1."""
-    return world.domain.approved(AbandonToken(domain_token.hash_token(request.token), tuple(sorted(lost))))
+    return world.domain.approved(AbandonPendingDomainToken(domain_token.hash_token(request.token), tuple(sorted(lost))))
 
 
 async def ask(world: CoordinationWorld, approved: bytes) -> int:
@@ -45,7 +45,7 @@ async def ask(world: CoordinationWorld, approved: bytes) -> int:
     return version
 
 
-async def half_promised(world: CoordinationWorld) -> InstallTokenRequest:
+async def half_promised(world: CoordinationWorld) -> InstallDomainTokenRequest:
     """Return a token in flight that only the first module has promised, while the second is down."""
     world.modules["module-2"].kill()
     request = world.request()
@@ -73,7 +73,7 @@ def test_another_token_is_installed_after_an_abandoned_one() -> None:
         await world.install(second)
         assert world.versions == [1, 1]
         assert world.published == {1: second.token}
-        (buried,) = await world.tokens.list_abandoned()
+        (buried,) = await world.tokens.list_abandoned_domain_tokens()
         assert buried.token == first.token
         assert world.tokens.submissions[domain_token.hash_token(first.token)].decision is SubmissionDecision.ABANDONED
 
@@ -106,11 +106,11 @@ def test_a_killed_coordinator_continues_to_abandon(step: int, moment: str) -> No
         await world.start_module(1)
         await world.start_coordinator()
         if (await world.status()).version == 0:
-            if InstallationStage.ACCEPTED in [
-                one.stage for one in await world.tokens.list_accepted() if one.token == first.token
+            if TokenInstallationStage.ACCEPTED in [
+                one.stage for one in await world.tokens.list_accepted_domain_tokens() if one.token == first.token
             ]:
                 await ask(world, approved)
-            while first.token in [one.token for one in await world.tokens.list_accepted()]:  # noqa: ASYNC110 - as in ``until``
+            while first.token in [one.token for one in await world.tokens.list_accepted_domain_tokens()]:  # noqa: ASYNC110 - as in ``until``
                 await asyncio.sleep(0.1)
             await world.install(second)
         assert world.versions == [1, 1]
@@ -119,7 +119,7 @@ def test_a_killed_coordinator_continues_to_abandon(step: int, moment: str) -> No
     run_coordination_scenario(scenario)
 
 
-async def promised_by_all(world: CoordinationWorld) -> InstallTokenRequest:
+async def promised_by_all(world: CoordinationWorld) -> InstallDomainTokenRequest:
     """Return a token that both modules promised and neither has installed, because the coordinator died."""
     world.fatal = (4, "after")  # the step is that to SPREADING
     coordinator = await world.start_coordinator()
@@ -268,11 +268,11 @@ def test_a_restored_coordinator_completes_a_forgotten_token() -> None:
     run_coordination_scenario(scenario)
 
 
-def _rival(world: CoordinationWorld) -> InstallTokenRequest:
+def _rival(world: CoordinationWorld) -> InstallDomainTokenRequest:
     """Return a token of version 1 that no module has."""
     other = ModuleDomain(1, seed=77).found()
     token = other.propose(AddDomainKey())
-    return sign_install_token_request(token, world.domain.operators["officer"].id, world.domain.keys["officer"])
+    return sign_request_to_install_token(token, world.domain.operators["officer"].id, world.domain.keys["officer"])
 
 
 def test_a_backup_from_the_middle_of_an_installation_is_completed() -> None:

@@ -21,7 +21,7 @@ class Module:
     def __init__(self) -> None:
         self.answer: TamperAlarmResponse | None = TamperAlarmResponse(MEMBER, bytes(16), 0, "")
 
-    async def control(self, request: Request) -> Response:
+    async def send_admin_request(self, request: Request) -> Response:
         """Return the alarm."""
         assert request == ReadAlarm()
         if self.answer is None:

@@ -70,7 +70,7 @@ def test_a_blocked_rotation_continues_once_a_quorum_discards_the_damage() -> Non
         named = tuple([DamagedKey(key_arn(REGION, ACCOUNT, key), versions[key]) for key in sorted(versions)])
         approved = damaged.approved(DiscardDamagedKeys(named))
         for _ in range(2):
-            await damaged.discarding.discard(approved)
+            await damaged.discarding.remove_damaged_key_data(approved)
         assert (await rotation.at("resealed")).trouble == ""
         assert await world.keys.get_record(head) is None
         record = await world.keys.get_record(token)
@@ -89,7 +89,7 @@ def test_only_a_quorums_request_to_discard_is_executed() -> None:
         await rotation.install(AddDomainKey())
         damaged = Damaged(world, rotation)
         with pytest.raises(StateMismatch):
-            await damaged.discarding.discard(damaged.approved(AddDomainKey()))
+            await damaged.discarding.remove_damaged_key_data(damaged.approved(AddDomainKey()))
         assert [module.asked for module in damaged.modules] == [[], []]
 
     run_coordination_scenario(scenario)

@@ -22,7 +22,7 @@ class Monitored:
         self.free: int | None = None
         self.notices: list[LowDiskSpaceNotice] = []
 
-    async def control(self, request: Request) -> Response:
+    async def send_admin_request(self, request: Request) -> Response:
         assert request == ReadDiskSpace()
         if self.free is None:
             raise PeerUnavailable("away")

@@ -4,10 +4,10 @@ import asyncio
 from types import SimpleNamespace
 
 from keystead.core.domain.change_request import RemoveOperator
-from keystead.core.domain.installation import DomainVersionReference, InstallationStage
+from keystead.core.domain.installation import DomainVersionReference, TokenInstallationStage
 from keystead.persistence import engine
 from keystead.persistence.domain_directory import DomainDirectory
-from keystead.persistence.domain_tokens import UPSERT_PENDING_SUBMISSION
+from keystead.persistence.domain_tokens import UPSERT_SUBMITTED_TOKEN_SQL
 from keystead.services.coordinator import domain_rollback
 from tests.simulators.modules import ModuleDomain
 from tests.unit.persistence.test_domain_directory import disk_of
@@ -23,8 +23,8 @@ def run_on_database(folder, script):
 
 
 async def store_installed(database, version, token):
-    values = (token[-32:], version, bytes([version]), token, b"", 1, 0, InstallationStage.INSTALLED)
-    await database.write(lambda transaction: transaction.execute(UPSERT_PENDING_SUBMISSION, values))
+    values = (token[-32:], version, bytes([version]), token, b"", 1, 0, TokenInstallationStage.INSTALLED)
+    await database.write(lambda transaction: transaction.execute(UPSERT_SUBMITTED_TOKEN_SQL, values))
 
 
 def test_a_removed_host_learns_of_its_removal_from_the_database(tmp_path):
@@ -47,7 +47,7 @@ def test_the_leader_notices_a_version_that_the_database_has_lost(tmp_path, monke
 
     async def script(database):
         await store_installed(database, 1, b"token")
-        waiting = asyncio.create_task(domain_rollback.wait_until_database_rolled_back(ledger, database))
+        waiting = asyncio.create_task(domain_rollback.watch_for_database_rollback(ledger, database))
         for _ in range(10):
             await asyncio.sleep(0)
         assert not waiting.done()

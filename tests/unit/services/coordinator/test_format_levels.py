@@ -11,13 +11,17 @@ from msgspec.structs import replace
 from keystead.core.domain import change_request
 from keystead.core.domain.change_request import AddDomainKey, AddOperator
 from keystead.core.domain.state import Operator, Permission
-from keystead.core.format_level import MAX_SUPPORTED_FORMAT_LEVEL, NONCE_RANDOM_BYTES, build_nonce_with_level
+from keystead.core.format_level import (
+    CLIENT_NONCE_RANDOM_PART_BYTES,
+    MAX_SUPPORTED_FORMAT_LEVEL,
+    build_nonce_advertising_formats,
+)
 from keystead.core.ports import Buffer
-from keystead.core.protocols.coordination import AbandonInstallationRequest, sign_install_token_request
+from keystead.core.protocols.coordination import AbandonDomainTokenRequest, sign_request_to_install_token
 from keystead.core.protocols.module_session import messages
 from keystead.errors import FormatError, FormatLevelError, NeedsHigherLevel, ProcessesTooOld
 from keystead.primitives.openssh import dearmor
-from keystead.services.coordinator.format_levels import FormatLevelManager
+from keystead.services.coordinator.format_levels import DataFormatUpgrader
 from keystead.services.coordinator.server import OperatorConnection, RequestHandler
 from keystead.services.security_module.server import ModuleHandler
 from keystead.transport.clients.coordinator_client import fetch_format_levels
@@ -44,11 +48,11 @@ class StoredLevel:
     def __init__(self) -> None:
         self.now = 1
 
-    async def read_level(self) -> int:
+    async def read_data_format_level(self) -> int:
         """Return the level."""
         return self.now
 
-    async def raise_level(self, level: int) -> None:
+    async def increase_data_format_level(self, level: int) -> None:
         """Store a higher level."""
         self.now = max(level, self.now)
 
@@ -63,7 +67,7 @@ class Upgrading:
         self.modules = ModuleClients(
             lambda address: ModuleClient(node, address, SeededRandomness(0, address)), [one.name for one in world.hosts]
         )
-        self.levels = FormatLevelManager(self.stored, self.modules, world.coordinator.ledger, world.report)
+        self.levels = DataFormatUpgrader(self.stored, self.modules, world.coordinator.ledger, world.report)
         self.permitted = [host.module.vault.permitted_level for host in world.hosts]
 
     async def begin(self) -> None:
@@ -149,8 +153,10 @@ def test_an_earlier_front_end_keeps_the_level() -> None:
         domain.founded = world.state, world.hosts[0].module.membership.installed_domain.hash
         session = domain.session("front-end")
         earlier, later = world.hosts[0].peer(), world.hosts[1].peer()
-        earlier.attach(session, randomness.token(16))
-        later.attach(session, build_nonce_with_level(randomness.token(NONCE_RANDOM_BYTES)))
+        earlier.attach(session, randomness.generate_bytes(16))
+        later.attach(
+            session, build_nonce_advertising_formats(randomness.generate_bytes(CLIENT_NONCE_RANDOM_PART_BYTES))
+        )
         with pytest.raises(ProcessesTooOld, match="front-end"):
             await upgrade.raised()
         earlier.handler.on_channel_close()
@@ -180,7 +186,7 @@ def test_modules_learn_the_level_again_after_a_restart() -> None:
         await upgrade.replace_module(0, ModuleHandler)
         permitted = upgrade.world.hosts[0].module.vault.permitted_level = type(upgrade.permitted[0])()
         await asyncio.sleep(1.5)
-        permitted.require(MAX_SUPPORTED_FORMAT_LEVEL)
+        permitted.require_at_least(MAX_SUPPORTED_FORMAT_LEVEL)
         running.cancel()
 
     upgrading(scenario)
@@ -220,10 +226,10 @@ def test_links_wait_for_the_level() -> None:
 
     async def scenario(upgrade: Upgrading) -> None:
         domain = upgrade.world.domain
-        link = Operator.from_public_key("host-b", domain.keys["carrier"].public, frozenset({Permission.LINK}))
+        link = Operator.from_public_key("host-b", domain.keys["carrier"].public_key, frozenset({Permission.LINK}))
         with pytest.raises(NeedsHigherLevel, match="Finish the upgrade first"):
             await upgrade.levels.require_format_level_for_request(
-                AbandonInstallationRequest(domain.approved(AddOperator(link)))
+                AbandonDomainTokenRequest(domain.approved(AddOperator(link)))
             )
 
     upgrading(scenario)
@@ -241,13 +247,13 @@ def test_signatures_that_earlier_versions_do_not_verify_wait_for_the_level(tmp_p
         unusual = change_request.APPROVED_REQUEST_CODEC.encode(over_sha256(approved, key))
         made = domain.hosts[0].call(messages.Propose(unusual))
         assert isinstance(made, messages.DomainTokenResponse), made
-        submission = sign_install_token_request(made.token, domain.operators["officer"].id, domain.keys["officer"])
-        for request in (submission, AbandonInstallationRequest(unusual)):
+        submission = sign_request_to_install_token(made.token, domain.operators["officer"].id, domain.keys["officer"])
+        for request in (submission, AbandonDomainTokenRequest(unusual)):
             with pytest.raises(NeedsHigherLevel, match="Finish the upgrade first"):
                 await upgrade.levels.require_format_level_for_request(request)
         await upgrade.levels.require_format_level_for_request(upgrade.world.request())
         with pytest.raises(FormatError):
-            await upgrade.levels.require_format_level_for_request(AbandonInstallationRequest(b""))
+            await upgrade.levels.require_format_level_for_request(AbandonDomainTokenRequest(b""))
         upgrade.stored.now = 2
         await upgrade.levels.require_format_level_for_request(submission)
 

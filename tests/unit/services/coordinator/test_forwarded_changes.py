@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from keystead.core.keys.record import KeyTransaction
 from keystead.core.protocols.module_session import messages
 from keystead.errors import ConflictError, PeerUnavailable, RepositoryUnavailable
-from keystead.primitives.labels import Label
+from keystead.primitives.labels import DomainSeparationLabel
 from keystead.primitives.signatures import IdentityKey
 from keystead.services.coordinator.forwarded_changes import ForwardedChangeWriter
 from tests.simulators.loop import simulate
@@ -28,7 +28,7 @@ class Module:
         self.changes = [KeyTransaction((), (number,)) for number in range(1, changes + 1)]  # type: ignore[arg-type]
         self.asked: list[int] = []
 
-    async def control(self, request: messages.Request) -> messages.Response:
+    async def send_admin_request(self, request: messages.Request) -> messages.Response:
         """Return two changes at most."""
         assert isinstance(request, messages.ReadForwardedChanges)
         self.asked.append(request.after)
@@ -37,7 +37,7 @@ class Module:
         found = tuple(self.changes[request.after : request.after + 2])
         answer = messages.ForwardedKeyChangesResponse(found, request.after + len(found))
         signed = messages.encode_changes_for_signing(bytes(16), request.after, answer)
-        return replace(answer, signature=self.signing.sign_ed25519(Label.FORWARDED_CHANGES, signed))
+        return replace(answer, signature=self.signing.sign_ed25519(DomainSeparationLabel.FORWARDED_CHANGES, signed))
 
 
 class Repository:
@@ -64,7 +64,7 @@ def written(repository: Repository, *modules: Module) -> tuple[list[Any], list[s
             repository,
             modules,
             lambda module: module.level,
-            lambda: [SimpleNamespace(id=b"module", ed25519=IDENTITY.public.ed25519)],
+            lambda: [SimpleNamespace(id=b"module", ed25519=IDENTITY.public_key.ed25519)],
             lambda event, **_: events.append(event),
         )
         running = asyncio.create_task(writer.run())

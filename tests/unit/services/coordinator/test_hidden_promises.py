@@ -2,7 +2,7 @@
 
 import asyncio
 
-from keystead.core.domain.change_request import AbandonToken, AddDomainKey
+from keystead.core.domain.change_request import AbandonPendingDomainToken, AddDomainKey
 from keystead.core.protocols.module_session.messages import InstallPromiseResponse, PromiseSuccessor
 from keystead.primitives.digest import sha256
 from keystead.transport.clients.coordinator_client import abandon_installation
@@ -37,7 +37,7 @@ def test_a_token_that_only_modules_know_is_installed() -> None:
 
 async def given_up(world: CoordinationWorld, token: bytes) -> None:
     """Have a quorum abandon the token in flight."""
-    approved = world.domain.approved(AbandonToken(sha256(token), ()))
+    approved = world.domain.approved(AbandonPendingDomainToken(sha256(token), ()))
     await world.operator.start(abandon_installation(world.network.of(world.operator), "coordinator", approved))
 
 
@@ -49,7 +49,7 @@ def test_a_quorum_resolves_promises_of_two_hidden_tokens() -> None:
         await world.start_coordinator()
         async with asyncio.timeout(TIMEOUT_SECONDS):
             await world.until(lambda: "save promise" in world.steps)
-            (first,) = [one.token for one in await world.tokens.list_accepted()]
+            (first,) = [one.token for one in await world.tokens.list_accepted_domain_tokens()]
             await given_up(world, first)
             (second,) = tokens - {first}
             await world.until(lambda: world.published == {1: second})

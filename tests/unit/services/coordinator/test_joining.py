@@ -195,7 +195,7 @@ def test_invalid_keys_from_one_member_do_not_block_the_change() -> None:
 
     async def scenario(world: CoordinationWorld) -> None:
         newcomer, _ = await with_newcomer(world)
-        world.hosts[0].module.membership.export_token_key = lambda statement: bytes(len(statement))  # type: ignore[method-assign]
+        world.hosts[0].module.membership.share_domain_keys_with_new_member = lambda statement: bytes(len(statement))  # type: ignore[method-assign]
         asking = asyncio.ensure_future(world.install(world.request(AddMember(newcomer.member))))
         await world.until(lambda: "set stage SPREADING" in world.steps[-1:])
         world.modules["module-2"].kill()

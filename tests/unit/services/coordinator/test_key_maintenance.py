@@ -42,7 +42,7 @@ class Asked:
     up: bool = True
     asked: list[Request] = field(default_factory=list)
 
-    async def control(self, request: Request) -> Response:
+    async def send_admin_request(self, request: Request) -> Response:
         """Send the request and let other tasks run."""
         await asyncio.sleep(0)
         self.asked.append(request)
@@ -253,7 +253,7 @@ class Other:
 
     answers: dict[type[Request], Response]
 
-    async def control(self, request: Request) -> Response:
+    async def send_admin_request(self, request: Request) -> Response:
         """Return the answer."""
         return self.answers[type(request)]
 
@@ -284,10 +284,10 @@ def test_a_sweep_begins_every_hour_and_gives_way() -> None:
         now = asyncio.get_running_loop().time
 
         class Slow(Asked):
-            async def control(self, request: Request) -> Response:
+            async def send_admin_request(self, request: Request) -> Response:
                 times.append(now())
                 await asyncio.sleep(1)
-                return await super().control(request)
+                return await super().send_admin_request(request)
 
         sweeper = KeySweeper(world.repository, world.repository, [Slow(world.domain.hosts[0])], world.report)
         with suppress(TimeoutError):

@@ -10,7 +10,7 @@ from keystead.core.protocols.coordination import DomainStatus, ModuleStatus
 from keystead.errors import OperatorError
 from keystead.identifiers import DomainId, ModuleId
 from keystead.primitives.randomness import SystemRandomness
-from keystead.services.coordinator.installation.delay_monitor import find_delay
+from keystead.services.coordinator.installation.delay_monitor import detect_overdue_domain_change
 from keystead.services.coordinator.monitoring import DomainMetrics, TamperNotice, create_webhooks, publish_notice
 
 MEMBERS = (
@@ -25,7 +25,7 @@ def test_metrics_say_what_is_installed_and_who_is_waited_for() -> None:
     """Members alone have samples, as long as they are members."""
     metrics = DomainMetrics()
     assert not measured(metrics)
-    metrics.observe(STATUS, find_delay(STATUS, 1, 0))
+    metrics.observe(STATUS, detect_overdue_domain_change(STATUS, 1, 0))
     metrics.set_tamper_rejection_count("module-1", 2)
     assert measured(metrics) == {
         ("keystead_domain_version",): 3,

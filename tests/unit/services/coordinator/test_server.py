@@ -9,9 +9,9 @@ from keystead.core.ports import Buffer, Channel, ChannelHandler
 from keystead.core.protocols.coordination import (
     REQUEST_CODEC,
     RESPONSE_CODEC,
-    AwaitInstallationRequest,
     DomainStatusRequest,
-    InstallTokenRequest,
+    InstallDomainTokenRequest,
+    WaitForDomainVersionRequest,
 )
 from keystead.errors import PeerUnavailable, Refusal, RepositoryUnavailable
 from keystead.services.coordinator.server import MAX_QUEUED_REQUESTS
@@ -88,7 +88,7 @@ def test_too_many_waiting_requests_close_the_connection() -> None:
         await world.start_coordinator()
         channel, handler = await connected(world)
         for _ in range(MAX_QUEUED_REQUESTS + 2):
-            channel.send(REQUEST_CODEC.encode(AwaitInstallationRequest(7)))
+            channel.send(REQUEST_CODEC.encode(WaitForDomainVersionRequest(7)))
         await world.until(lambda: handler.ended)
 
     run_coordination_scenario(scenario)
@@ -100,15 +100,15 @@ def test_an_unreachable_repository_is_reported() -> None:
     async def scenario(world: CoordinationWorld) -> None:
         await world.start_coordinator()
         request = world.request()
-        works = world.tokens.save_submission
+        works = world.tokens.save_submitted_domain_token
 
         async def fails(submission: TokenSubmission) -> None:
             raise RepositoryUnavailable("the database failed (SQLITE_FULL)")
 
-        world.tokens.save_submission = fails  # type: ignore[method-assign]
+        world.tokens.save_submitted_domain_token = fails  # type: ignore[method-assign]
         with pytest.raises(Refusal, match="SQLITE_FULL"):
             await world.install(request)
-        world.tokens.save_submission = works  # type: ignore[method-assign]
+        world.tokens.save_submitted_domain_token = works  # type: ignore[method-assign]
         assert (await world.install(request)).version == 1
 
     run_coordination_scenario(scenario)
@@ -124,7 +124,7 @@ async def scripted(world: CoordinationWorld, answer: bytes | None, *, closes: bo
     await process.start(listen())
 
 
-REQUEST = InstallTokenRequest(b"token", b"o" * 16, b"signature")  # type: ignore[arg-type]
+REQUEST = InstallDomainTokenRequest(b"token", b"o" * 16, b"signature")  # type: ignore[arg-type]
 ANSWERS_TO_NOTHING = {
     "no answer": (None, PeerUnavailable),
     "garbage": (b"garbage", Refusal),

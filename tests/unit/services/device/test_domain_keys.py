@@ -10,7 +10,7 @@ import pkcs11
 import pytest
 
 from keystead.core.domain.change_request import AddDomainKey, AddMember, RemoveMember, RenewSealingKey
-from keystead.core.domain.offer import CODEC as OFFERS
+from keystead.core.domain.offer import PROPOSED_SEALING_KEY_CODEC as OFFERS
 from keystead.core.domain.offer import sign_proposed_sealing_key
 from keystead.core.domain.state import MemberRole, RootSecretStorageKind
 from keystead.core.keys.record import KeyRecord, apply_key_change
@@ -20,8 +20,8 @@ from keystead.core.protocols.module_session import messages
 from keystead.core.protocols.module_session.work import encode_request_frame, pack_requests_into_frame
 from keystead.errors import DeviceUnavailable, NotExportable, NotInDevice, PeerUnavailable, SealError, StateMismatch
 from keystead.identifiers import AccountId, KeyId, root_arn
-from keystead.primitives.labels import Label
-from keystead.primitives.sealing import derive
+from keystead.primitives.labels import DomainSeparationLabel
+from keystead.primitives.sealing import derive_key_material
 from keystead.primitives.wrapping import wrap_key_for_hsm
 from keystead.services.security_module.vault import hsm_keys
 from tests.simulators.copied_domain import SECRET_PLAINTEXT, CopiedDomain
@@ -95,8 +95,8 @@ def test_devices_derive_what_modules_derive(domain: DeviceDomain) -> None:
     wrapped = inside.unwrap(wrap_key_for_hsm(inside.public_key, key), "key")
     for size in (32, 64):
         ours, theirs = bytearray(size), bytearray(size)
-        derive(key, Label.SELF_TEST, b"context", ours)
-        derive(wrapped, Label.SELF_TEST, b"context", theirs)
+        derive_key_material(key, DomainSeparationLabel.SELF_TEST, b"context", ours)
+        derive_key_material(wrapped, DomainSeparationLabel.SELF_TEST, b"context", theirs)
         assert ours == theirs
 
 
@@ -164,7 +164,7 @@ def test_a_module_that_was_taken_over_cannot_export_domain_keys(domain: DeviceDo
     assert isinstance(stranger, device.ErrorResponse)
     assert isinstance(stranger.to_exception(), NotExportable)
     identity = host.module.identity
-    own_key = identity.sealing.public + bytes(384)
+    own_key = identity.sealing.public_key + bytes(384)
     offer = sign_proposed_sealing_key(
         domain.state.domain, domain.hash, b"", 1, own_key, RootSecretStorageKind.PKCS11, identity.id, identity.signing
     )
@@ -230,7 +230,7 @@ def test_closed_domain_keys_leave_the_device(domain: DeviceDomain) -> None:
     opened = host.device.call(device.GenerateKeyRequest("key"))
     assert isinstance(opened, device.GenerateKeyResponse)
     before = secrets(host)
-    assert host.device.call(device.CloseKeyRequest(opened.key)) == device.SuccessResponse()
+    assert host.device.call(device.ReleaseKeyHandleRequest(opened.key)) == device.SuccessResponse()
     assert secrets(host) == before - 1
     host.device.close()
     assert secrets(host) == 1

@@ -14,7 +14,7 @@ from keystead.host.system import HostDisk
 from keystead.services.device.pin import PinFile
 from keystead.services.device.token import BUSY_RETRY_DELAYS_SECONDS, Pkcs11Token
 from keystead.services.security_module.device import Hsm
-from keystead.services.security_module.state.device_slot import DeviceRootSecretStorage
+from keystead.services.security_module.state.device_slot import RootSecretsInHsm
 from keystead.services.security_module.state.module_file import FILE_NAME, ModuleFile
 from keystead.services.security_module.state.store import open_state_store
 from tests.simulators.devices import DirectDevice
@@ -63,19 +63,19 @@ def test_an_old_file_does_not_open_after_a_renewal(hsm: UnreliableHsm, tmp_path:
     """The device has deleted its root secret. Until then the file opens after each restart."""
     disk = MemoryDisk(DICE)
     device = DirectDevice(token(hsm, tmp_path))
-    file = ModuleFile(DeviceRootSecretStorage(Hsm(device)), disk, DICE)
+    file = ModuleFile(RootSecretsInHsm(Hsm(device)), disk, DICE)
     file.save(CONTENT)
     old = disk.read(FILE_NAME)
     assert old is not None
     device.close()
-    opened = ModuleFile(DeviceRootSecretStorage(Hsm(device)), disk, DICE).read()
+    opened = ModuleFile(RootSecretsInHsm(Hsm(device)), disk, DICE).read()
     assert opened is not None
     assert bytes(opened.view) == CONTENT
     file.save_under_new_root_secret(CONTENT)
-    assert DeviceRootSecretStorage(Hsm(device)).load_secrets().keys() == {2}
+    assert RootSecretsInHsm(Hsm(device)).load_secrets().keys() == {2}
     disk.write(FILE_NAME, old)
     with pytest.raises(OperatorError, match="the root secret that decrypts it is missing"):
-        ModuleFile(DeviceRootSecretStorage(Hsm(device)), disk, DICE)
+        ModuleFile(RootSecretsInHsm(Hsm(device)), disk, DICE)
 
 
 def test_a_root_secret_cannot_be_read(hsm: UnreliableHsm, tmp_path: Path) -> None:
@@ -105,7 +105,7 @@ def test_a_module_says_that_its_keys_are_in_a_device(hsm: UnreliableHsm, tmp_pat
     """It has the same identity after a restart."""
     disk = MemoryDisk(DICE)
     device = DirectDevice(token(hsm, tmp_path, "identity"))
-    first, again = (open_state_store(DeviceRootSecretStorage(Hsm(device)), disk, DICE).identity for _ in range(2))
+    first, again = (open_state_store(RootSecretsInHsm(Hsm(device)), disk, DICE).identity for _ in range(2))
     assert first.slot is RootSecretStorageKind.PKCS11
     assert first.fingerprint == again.fingerprint
 
@@ -182,7 +182,7 @@ def test_a_device_that_gives_a_secret_other_uses_keeps_none(hsm: UnreliableHsm, 
 def test_without_its_device_a_module_changes_nothing(hsm: UnreliableHsm, tmp_path: Path) -> None:
     """A renewal is refused as a whole, and succeeds later."""
     disk = MemoryDisk(DICE)
-    slot = DeviceRootSecretStorage(Hsm(DirectDevice(token(hsm, tmp_path, "away"))))
+    slot = RootSecretsInHsm(Hsm(DirectDevice(token(hsm, tmp_path, "away"))))
     file = ModuleFile(slot, disk, DICE)
     file.save(CONTENT)
     before = disk.snapshot()
@@ -198,7 +198,7 @@ def test_without_its_device_a_module_changes_nothing(hsm: UnreliableHsm, tmp_pat
 def test_a_full_disk_leaves_the_former_root_secret(hsm: UnreliableHsm, tmp_path: Path) -> None:
     """The next generation is deleted again."""
     disk = MemoryDisk(DICE)
-    slot = DeviceRootSecretStorage(Hsm(DirectDevice(token(hsm, tmp_path, "full"))))
+    slot = RootSecretsInHsm(Hsm(DirectDevice(token(hsm, tmp_path, "full"))))
     file = ModuleFile(slot, disk, DICE)
     file.save(CONTENT)
     disk.writes_until_full = 0
@@ -209,7 +209,7 @@ def test_a_full_disk_leaves_the_former_root_secret(hsm: UnreliableHsm, tmp_path:
 
 def test_a_deletion_that_fails_is_made_up_for(hsm: UnreliableHsm, tmp_path: Path) -> None:
     """Until then the module signs no receipt of shredding."""
-    slot = DeviceRootSecretStorage(Hsm(DirectDevice(token(hsm, tmp_path, "late"))))
+    slot = RootSecretsInHsm(Hsm(DirectDevice(token(hsm, tmp_path, "late"))))
     file = ModuleFile(slot, MemoryDisk(DICE), DICE)
     file.save(CONTENT)
     hsm.fail("C_DestroyObject", REFUSED, 2)

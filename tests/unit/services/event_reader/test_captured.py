@@ -8,8 +8,8 @@ import pytest
 from msgspec import json
 from msgspec.structs import replace
 
-from keystead.core.audit.blocks import ACCOUNT_RECORDS_CODEC, EMPTY_ACCOUNT_CHAIN_END, AccountRecords
-from keystead.core.audit.event_pages import MAX_SIGNED_CHAIN_HEAD_AGE_MS
+from keystead.core.audit.blocks import ACCOUNT_RECORDS_CODEC, HEAD_OF_EMPTY_HASH_CHAIN, AccountRecords
+from keystead.core.audit.event_pages import MAX_MODULE_SIGNATURE_AGE_MS
 from keystead.core.operations.access.events import EventAuthorizationResponse
 from keystead.core.protocols.event_lookup import (
     LOOKUP_AUTHORIZATION_CODEC,
@@ -17,7 +17,7 @@ from keystead.core.protocols.event_lookup import (
     SIGNED_CHAIN_HEAD_CODEC,
     UNBOUNDED_END_MS,
     AuditTrailEvents,
-    EventLookupAuthorization,
+    AuthorizedLookupQuery,
     EventPageRequest,
     EventQuery,
     SignedAuditChainHead,
@@ -81,7 +81,7 @@ def forged(lookup: EventLookupHost) -> dict[str, tuple[type[Refusal], bytes]]:
     now = lookup.domain.clock.now()
     page, stranger = EventPageRequest(EventQuery(SECOND_ACCOUNT, 0, UNBOUNDED_END_MS), "", 50), module("stranger")
     statement = SIGNED_CHAIN_HEAD_CODEC.encode(
-        SignedAuditChainHead(host.id, now + 1000, SECOND_ACCOUNT, EMPTY_ACCOUNT_CHAIN_END, 0),
+        SignedAuditChainHead(host.id, now + 1000, SECOND_ACCOUNT, HEAD_OF_EMPTY_HASH_CHAIN, 0),
         host.signing.sign_ed25519,
     )
     return {
@@ -89,13 +89,13 @@ def forged(lookup: EventLookupHost) -> dict[str, tuple[type[Refusal], bytes]]:
         "signed by a stranger": (
             NotAMember,
             LOOKUP_AUTHORIZATION_CODEC.encode(
-                EventLookupAuthorization(stranger.id, now + 1000, page), stranger.signing.sign_ed25519
+                AuthorizedLookupQuery(stranger.id, now + 1000, page), stranger.signing.sign_ed25519
             ),
         ),
         "signed by a stranger in the name of a module": (
             SignatureError,
             LOOKUP_AUTHORIZATION_CODEC.encode(
-                EventLookupAuthorization(host.id, now + 1000, page), stranger.signing.sign_ed25519
+                AuthorizedLookupQuery(host.id, now + 1000, page), stranger.signing.sign_ed25519
             ),
         ),
         "a module's signature of something else": (FormatError, statement),
@@ -242,5 +242,5 @@ def test_an_old_statement_shows_its_age(lookup: EventLookupHost) -> None:
     lookup.tamper = lambda one: replace(one, statement=statements[one.module], uses=one.uses[2:])
     answer = lookup.look_up()
     assert answer["CompleteUntil"] == before["CompleteUntil"] < lookup.domain.clock.time / 1000
-    lookup.domain.clock.time += MAX_SIGNED_CHAIN_HEAD_AGE_MS
+    lookup.domain.clock.time += MAX_MODULE_SIGNATURE_AGE_MS
     assert len(lookup.look_up()["ModulesAway"]) == 2

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from keystead.core.operations.access.events import EventAuthorizationResponse
 from keystead.core.protocols.aws_json.extension import COUNT_EVENTS_OPERATION
-from keystead.core.protocols.event_counts import COUNTS_CODEC
+from keystead.core.protocols.event_counts import AUDIT_EVENT_COUNTS_CODEC
 from keystead.core.protocols.proof import PROOF_LIFETIME_MS, IdentityPolicyClaims
 from keystead.errors import ProofExpired, SignatureError
 from keystead.identifiers import AliasName, KeyId, alias_arn, key_arn
@@ -178,7 +178,7 @@ def test_a_reader_counts_only_with_a_valid_permit(host: EventLookupHost) -> None
     count(host)
     _, executed = host.permit(ACCOUNT, COUNT_EVENTS_OPERATION, StartTime=host.start)
     permit = msgspec.json.decode(executed.outcome.body, type=EventAuthorizationResponse).permit
-    assert len(COUNTS_CODEC.decode(asyncio.run(host.reader.handle_request(permit)))) == 2
+    assert len(AUDIT_EVENT_COUNTS_CODEC.decode(asyncio.run(host.reader.handle_request(permit)))) == 2
     with pytest.raises(SignatureError):
         asyncio.run(host.reader.handle_request(permit.replace(ACCOUNT.encode(), SECOND_ACCOUNT.encode())))
     host.domain.clock.time += PROOF_LIFETIME_MS

@@ -268,7 +268,7 @@ def test_the_index_is_kept_when_a_module_begins_a_new_audit_file(lookup, tmp_pat
     key = lookup.key()
     for count in (1, 2, 3):
         encrypt(lookup, key, module=1)
-        host.module.trail.rotate_file_if_older(lookup.domain.clock.time + 1)  # as when the archiver polls
+        host.module.trail.rotate_file_if_started_before(lookup.domain.clock.time + 1)  # as when the archiver polls
         assert lookup.names() == ["Encrypt"] * count + ["CreateKey"]
     host.log.close()
     assert lookup.reports == []
@@ -354,7 +354,7 @@ def test_archived_events_stay_in_the_index(lookup: EventLookupHost) -> None:
     key = lookup.key()
     for _ in range(2):
         encrypt(lookup, key)
-        lookup.hosts["module-1"].module.trail.rotate_file_if_older(lookup.domain.clock.time + 1)
+        lookup.hosts["module-1"].module.trail.rotate_file_if_started_before(lookup.domain.clock.time + 1)
     encrypt(lookup, key)
     assert lookup.names() == ["Encrypt"] * 3 + ["CreateKey"]
     log, last = lookup.hosts["module-1"].log, lookup.domain.clock.time

@@ -57,14 +57,14 @@ class CountingRandomness:
     def __init__(self) -> None:
         self._next = 0
 
-    def token(self, size: int) -> bytes:
+    def generate_bytes(self, size: int) -> bytes:
         """The next bytes."""
         begin, self._next = self._next, self._next + size
         return bytes(number % 256 for number in range(begin, self._next))
 
     def fill(self, buffer: bytearray | memoryview) -> None:
         """The next bytes."""
-        buffer[:] = self.token(len(buffer))
+        buffer[:] = self.generate_bytes(len(buffer))
 
 
 def make_proof(**claims: Any) -> bytes:
@@ -116,7 +116,7 @@ class FakeModules:
         assert digest in {b"", sha256(item.body).digest()}
         return self._outcome(item, voucher)
 
-    def announce(self, heads: Sequence[bytes]) -> None:
+    def broadcast_committed_metadata(self, heads: Sequence[bytes]) -> None:
         """Record the announced metadata."""
         self.shown += heads
 

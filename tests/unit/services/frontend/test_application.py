@@ -19,7 +19,12 @@ from keystead.core.keys.record import (
     KeyTokenChange,
     KeyTransaction,
 )
-from keystead.core.protocols.module_session.work import NOT_READY_CODE, OUTDATED_RECORDS_CODE, WorkItem, WorkItemResult
+from keystead.core.protocols.module_session.work import (
+    NOT_READY_ERROR_CODE,
+    OUTDATED_RECORDS_ERROR_CODE,
+    WorkItem,
+    WorkItemResult,
+)
 from keystead.core.tokens.ciphertext_blob import CiphertextBlob
 from keystead.errors import (
     ConflictError,
@@ -597,7 +602,7 @@ def test_a_module_that_knows_a_newer_record_is_shown_what_is_stored_now() -> Non
     """Though the one that it refused was read for this very request."""
 
     async def script(front_end: FrontEnd) -> None:
-        answers = iter((OUTDATED_RECORDS_CODE, ""))
+        answers = iter((OUTDATED_RECORDS_ERROR_CODE, ""))
         front_end.modules.answer = lambda item: make_failure(item, next(answers))
         assert (await front_end.call("Encrypt", ENCRYPT)).status == 200
         assert front_end.repository.reads == 2
@@ -613,7 +618,7 @@ def test_who_needs_what_a_module_has_to_prepare_waits_for_it(operation: str, bod
         front_end = FrontEnd()
         await front_end.with_key()
         await front_end.call("Encrypt", ENCRYPT)
-        answer, codes = front_end.modules.answer, iter((NOT_READY_CODE,) * 5)
+        answer, codes = front_end.modules.answer, iter((NOT_READY_ERROR_CODE,) * 5)
 
         def later(item: WorkItem) -> WorkItemResult:
             code = next(codes, "") if item.body == body else ""
@@ -634,7 +639,7 @@ def test_nobody_waits_without_end_and_not_all_of_an_account() -> None:
 
     async def story() -> None:
         front_end = FrontEnd()
-        front_end.modules.answer = lambda item: make_failure(item, NOT_READY_CODE)
+        front_end.modules.answer = lambda item: make_failure(item, NOT_READY_ERROR_CODE)
         every = [
             asyncio.create_task(front_end.call("GenerateRandom", b"{}"))
             for _ in range(MAX_WAITING_REQUESTS_PER_ACCOUNT + 1)

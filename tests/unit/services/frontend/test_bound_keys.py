@@ -2,10 +2,15 @@
 
 import asyncio
 
-from keystead.core.protocols.key_store_requests import KEY_BINDINGS_CODEC, KeyBinding, KeyStoreResponse, sign_response
+from keystead.core.protocols.key_store_requests import (
+    BACKING_KEY_MAPPINGS_CODEC,
+    BackingKeyMapping,
+    KeyStoreResponse,
+    sign_response,
+)
 from keystead.core.protocols.module_session import messages
 from keystead.errors import PeerUnavailable
-from keystead.services.frontend.bound_keys import PAGE_INTERVAL_SECONDS, KeyStoreKeyStateReporter
+from keystead.services.frontend.bound_keys import PAGE_INTERVAL_SECONDS, KeyStateReporter
 from tests.simulators.loop import simulate
 from tests.simulators.memory_keys import MemoryKeyRepository
 from tests.simulators.modules import FrontEnd, ModuleDomain
@@ -15,12 +20,12 @@ from tests.simulators.parties import person
 class KeyStoreService:
     """Asks for the same keys each time; what it is told is the message that the module got."""
 
-    def __init__(self, *wanted: KeyBinding) -> None:
+    def __init__(self, *wanted: BackingKeyMapping) -> None:
         self.wanted = wanted
         self.down = False
-        self.told: list[tuple[tuple[KeyBinding, bytes], ...]] = []
+        self.told: list[tuple[tuple[BackingKeyMapping, bytes], ...]] = []
 
-    async def control(self, request: messages.Request) -> messages.Response:
+    async def send_admin_request(self, request: messages.Request) -> messages.Response:
         """Take down what a module is asked, in its place."""
         assert isinstance(request, messages.ReportBoundKeys)
         self.told.append(request.keys)
@@ -30,7 +35,7 @@ class KeyStoreService:
         """Ask for keys."""
         if self.down:
             raise PeerUnavailable("the key store service is down")
-        answer = KeyStoreResponse(request=request, content=KEY_BINDINGS_CODEC.encode(self.wanted))
+        answer = KeyStoreResponse(request=request, content=BACKING_KEY_MAPPINGS_CODEC.encode(self.wanted))
         return sign_response(answer, person("key stores").key.sign_ed25519)
 
 
@@ -40,7 +45,10 @@ def test_it_is_told_what_the_repository_has() -> None:
     created = FrontEnd(domain).single("CreateKey", b"{}").change
     assert created is not None
     (key,) = created.keys
-    one, missing = KeyBinding(f"arn:key/{key.key_id}", "cks-1", "a"), KeyBinding("arn:key/none", "cks-1", "b")
+    one, missing = (
+        BackingKeyMapping(f"arn:key/{key.key_id}", "cks-1", "a"),
+        BackingKeyMapping("arn:key/none", "cks-1", "b"),
+    )
     service = KeyStoreService(one, missing)
     repository = MemoryKeyRepository()
     reports: list[str] = []
@@ -48,7 +56,7 @@ def test_it_is_told_what_the_repository_has() -> None:
     async def story() -> None:
         await repository.allow_writes(domain.state.newest_key_id, 1)
         await repository.apply(created)
-        telling = asyncio.create_task(KeyStoreKeyStateReporter(repository, service, service, reports.append).run())
+        telling = asyncio.create_task(KeyStateReporter(repository, service, service, reports.append).run())
         await asyncio.sleep(2.5 * PAGE_INTERVAL_SECONDS)
         service.down = True
         await asyncio.sleep(3 * PAGE_INTERVAL_SECONDS)

@@ -11,7 +11,7 @@ from keystead.core.protocols.aws_query.rendering import render_error, render_res
 from keystead.core.protocols.proof import read_unverified_claims
 from keystead.errors import PeerUnavailable, ServiceError
 from keystead.identifiers import root_arn
-from keystead.services.frontend.caller_identity import check_operation
+from keystead.services.frontend.caller_identity import reject_other_sts_operations
 from tests.simulators.proofs import ClaimsProver
 from tests.unit.services.frontend.fakes import ACCOUNT, PROOF, ClientResponse, FrontEnd, run_with_front_end
 
@@ -88,8 +88,8 @@ def test_no_other_operation_of_sts_is_there() -> None:
 
 def test_get_caller_identity_is_asked_by_its_parameters() -> None:
     """In either order."""
-    check_operation(ACTION + b"&" + VERSION)
-    check_operation(VERSION + b"&" + ACTION)
+    reject_other_sts_operations(ACTION + b"&" + VERSION)
+    reject_other_sts_operations(VERSION + b"&" + ACTION)
 
 
 @pytest.mark.parametrize(
@@ -108,7 +108,7 @@ def test_get_caller_identity_is_asked_by_its_parameters() -> None:
 def test_whatever_else_is_asked_is_unknown(body: bytes) -> None:
     """Another operation, another version, and what is not the one form of the request."""
     with pytest.raises(ServiceError) as refused:
-        check_operation(body)
+        reject_other_sts_operations(body)
     assert refused.value.code == "UnknownOperationException"
 
 

@@ -12,8 +12,8 @@ from keystead.core.domain.change_request import AddDomainKey
 from keystead.core.domain.domain_token import hash_token
 from keystead.core.domain.installation import (
     DomainVersionReference,
-    InstallationStage,
     SubmissionDecision,
+    TokenInstallationStage,
     TokenSubmission,
 )
 from keystead.core.domain.state import Operator, Permission
@@ -22,10 +22,10 @@ from keystead.core.domain_key_rotation.rotation import Rotation, RotationCause, 
 from keystead.core.policy.document import PolicyKind
 from keystead.core.protocols.aws_json.extension import DESCRIBE_DOMAIN_OPERATION
 from keystead.key_requests.execution import ExecutedRequest
-from keystead.persistence.domain_progress import SqlDomainProgressReader
+from keystead.persistence.domain_progress import SqlDomainStatusReader
 from keystead.persistence.domain_tokens import SqlTokenRepository
 from keystead.persistence.engine import open_database_context
-from keystead.persistence.key_writer import SqlDomainKeyFence
+from keystead.persistence.key_writer import SqlDomainKeyWriteControl
 from keystead.persistence.rotations import SqlRotationRepository
 from keystead.primitives.openssh import OperatorKey
 from keystead.services.frontend.stages.describe_domain import DescribeDomainStage
@@ -93,14 +93,14 @@ async def installed(name, domain):
         tokens = SqlTokenRepository(stored)
         first = await accept(tokens, domain.tokens[0], 1, domain.state.domain)
         for host in domain.hosts:
-            await tokens.save_installation(first, host.member.id, 0)
-        await tokens.set_stage(first, InstallationStage.INSTALLED)
+            await tokens.mark_token_installed_on_member(first, host.member.id, 0)
+        await tokens.set_token_installation_stage(first, TokenInstallationStage.INSTALLED)
         yield stored
 
 
 async def accept(tokens, token, version, predecessor):
     position = DomainVersionReference(version, hash_token(token))
-    await tokens.save_submission(
+    await tokens.save_submitted_domain_token(
         TokenSubmission(
             token=token,
             position=position,
@@ -122,14 +122,14 @@ def test_an_installation_names_its_change_and_whom_it_waits_for(domain, reposito
         async with installed(repository, domain) as stored:
             tokens, progress, one = (
                 SqlTokenRepository(stored),
-                SqlDomainProgressReader(stored),
+                SqlDomainStatusReader(stored),
                 domain.hosts[0].member.id,
             )
             second = await accept(tokens, domain.propose(AddDomainKey()), 2, domain.hash)
-            await tokens.save_install_promise(second, domain.hosts[1].member.id, b"promise")
+            await tokens.save_promise_to_install_token(second, domain.hosts[1].member.id, b"promise")
             promising = await described(domain, progress)
-            await tokens.set_stage(second, InstallationStage.SPREADING)
-            await tokens.save_installation(second, one, 0)
+            await tokens.set_token_installation_stage(second, TokenInstallationStage.SPREADING)
+            await tokens.mark_token_installed_on_member(second, one, 0)
             return promising, await described(domain, progress)
 
     promising, spreading = asyncio.run(scenario())
@@ -146,14 +146,14 @@ def test_a_rotation_a_backup_and_a_damaged_token(domain, repository):  # noqa: F
     async def scenario():
         async with installed(repository, domain) as stored:
             await accept(SqlTokenRepository(stored), b"damaged", 2, domain.hash)
-            await SqlDomainKeyFence(stored).allow_writes(domain.state.newest_key_id, 0)
+            await SqlDomainKeyWriteControl(stored).allow_writes(domain.state.newest_key_id, 0)
             rotation = Rotation(
                 number=1, cause=RotationCause.AGE, begun=0, old=(domain.state.newest_key_id,), paused=True
             )
             await SqlRotationRepository(stored).begin(rotation)
             backup = "INSERT INTO backups (id, taken, version, domain_keys) VALUES (?, 5000, 1, ?)"
             await stored.write(lambda transaction: transaction.execute(backup, (b"b" * 16, b"a key long gone.")))
-            return await described(domain, SqlDomainProgressReader(stored))
+            return await described(domain, SqlDomainStatusReader(stored))
 
     answer = asyncio.run(scenario())
     assert answer["Versions"][0]["Change"] == "unknown"
@@ -176,7 +176,7 @@ class Rewrapping:
         self.now = replace(self.now, rewrapped=self.now.rewrapped + 600)
         return self.now
 
-    async def read_backlog(self, rotation):
+    async def read_rotation_backlog(self, rotation):
         return RotationBacklog(3001)
 
     async def list_versions(self, limit):
@@ -205,7 +205,7 @@ def test_bursts_of_a_throttled_rotation_are_not_its_rate(stored, ago, rate):
 
 
 def test_hosts_are_the_links_that_the_domain_lists(domain):
-    keys = {name: OperatorKey.generate(domain.randomness, name).public for name in "abcd"}
+    keys = {name: OperatorKey.generate(domain.randomness, name).public_key for name in "abcd"}
     links = tuple(Operator.from_public_key(name, key, frozenset({Permission.LINK})) for name, key in keys.items())
     state = replace(domain.state, operators=domain.state.operators + links)
     right = estimate_offset(0, 0, 0)

@@ -74,7 +74,7 @@ class Captured:
         self.reader = reader
         self.asked = 0
 
-    async def control(self, request: Request) -> Response:
+    async def send_admin_request(self, request: Request) -> Response:
         """Always return a replication message."""
         self.asked += 1
         assert self.asked < 10 * MAX_REPLICATION_ROUNDS**2, "it goes on for ever"
@@ -84,7 +84,7 @@ class Captured:
             else self.answer
         )
 
-    def announce(self, heads: object) -> None:
+    def broadcast_committed_metadata(self, heads: object) -> None:
         """Hear of what was written."""
 
 
@@ -120,7 +120,7 @@ def test_who_does_not_say_which_keys_have_news_is_asked_again(answer: Response) 
     """An interrupted replication is still due."""
     complaints: list[str] = []
     replicator = Replicator(captured_by(Captured(answer)).access, complaints.append)
-    assert not asyncio.run(replicator.schedule_pending_keys())
+    assert not asyncio.run(replicator.queue_keys_with_unreplicated_changes())
     assert complaints == ["FormatError: unexpected response from the module to FindPendingReplication"]
 
 

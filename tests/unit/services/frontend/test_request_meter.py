@@ -43,7 +43,7 @@ def test_each_request_is_counted_by_operation_and_outcome() -> None:
         ("Decrypt", "server_error"): 1,
         ("unknown", "client_error"): 2,
     }
-    assert counted(meter, metrics.REQUEST_ERRORS) == {
+    assert counted(meter, metrics.REQUEST_ERRORS_METRIC) == {
         ("SerializationException",): 1,
         ("ThrottlingException",): 1,
         ("DependencyTimeoutException",): 1,
@@ -78,10 +78,10 @@ def test_a_duration_is_in_the_bucket_whose_bound_it_does_not_exceed(seconds: flo
     """The last bucket has no bound."""
     meter = RequestMetrics(lambda: seconds)
     meter.record_request("Encrypt", "", 0.0)
-    (sample,) = [one for one in meter.collect_samples() if one.metric == metrics.REQUEST_DURATION.name]
+    (sample,) = [one for one in meter.collect_samples() if one.metric == metrics.REQUEST_DURATION_METRIC.name]
     counts = [0] * (len(BUCKET_BOUNDS_SECONDS) + 1)
     counts[bucket] = 1
-    assert sample == Sample(metrics.REQUEST_DURATION.name, ("Encrypt",), seconds, tuple(counts))
+    assert sample == Sample(metrics.REQUEST_DURATION_METRIC.name, ("Encrypt",), seconds, tuple(counts))
 
 
 def test_errors_that_no_model_has_share_a_label() -> None:
@@ -89,4 +89,4 @@ def test_errors_that_no_model_has_share_a_label() -> None:
     meter = RequestMetrics()
     for number in range(3):
         meter.record_request("Encrypt", f"Invented{number}", meter.now())
-    assert counted(meter, metrics.REQUEST_ERRORS) == {("unknown",): 3}
+    assert counted(meter, metrics.REQUEST_ERRORS_METRIC) == {("unknown",): 3}

@@ -36,7 +36,10 @@ def maker(front_end: FrontEnd) -> Callable[[Callable[[Any], Any]], KmsApplicatio
     parts = vars(front_end.application)
 
     def make(wrap: Callable[[Any], Any]) -> KmsApplication:
-        executions = {region: execution.wrap_dependencies(wrap) for region, execution in parts["_executors"].items()}
+        executions = {
+            region: execution.copy_with_decorated_dependencies(wrap)
+            for region, execution in parts["_executors"].items()
+        }
         others = [parts[name] for name in ("_health_check", "_request_ids", "_report")]
         return KmsApplication(wrap(parts["_authentication"]), parts["_admission"], executions, *others)
 

@@ -15,8 +15,8 @@ from keystead.identifiers import AccountId
 from keystead.primitives.hpke import RecipientKey
 from keystead.primitives.secret import Secret
 from keystead.services.key_stores.registry import KeyStoreRegistry
-from keystead.services.key_stores.sharing import open_shared_registry, pull_shared_registry
-from keystead.transport.clients.registry_keys_client import KeyStoreRegistryKeysClient
+from keystead.services.key_stores.sharing import open_shared_registry, update_local_registry_from_database
+from keystead.transport.clients.registry_keys_client import RegistryEncryptionKeyFetcher
 from tests.simulators.parties import person
 from tests.simulators.simulated_host import DEFAULT_TIME_MS, MemoryDisk
 from tests.unit.services.authentication.joined_services import SEEDED_RANDOMNESS, Database, Domain, Host, Wire
@@ -37,7 +37,7 @@ class Service:
     """The key store service of a host. ``versed`` is False for one of version 0.2, which has a key of its own."""
 
     def __init__(self, host, database, *, versed=True):
-        self.client = KeyStoreRegistryKeysClient(
+        self.client = RegistryEncryptionKeyFetcher(
             host.wire, host.name, host.key_stores, lambda: host.domain.state, SEEDED_RANDOMNESS
         )
         self.database = database
@@ -58,7 +58,7 @@ class Service:
     async def look(self, register):
         """Follow the keys."""
         register.update_encryption_keys(await self.keys())
-        await register.wait_until_shared()
+        await register.publish_changes_to_other_hosts()
 
 
 class Hosts:
@@ -89,7 +89,7 @@ def test_another_host_opens_the_key_stores():
     async def scenario():
         register = await hosts.service(hosts.first).start()
         register.put(store("payments"))
-        await register.wait_until_shared()
+        await register.publish_changes_to_other_hosts()
         before = hosts.shared.row
         with pytest.raises(OperatorError, match="cannot load the list of custom key stores"):
             await hosts.service(hosts.second, versed=False).start()
@@ -111,7 +111,7 @@ def test_key_stores_that_hosts_share_are_not_replaced_by_those_of_one():
             register.put(store(name))
         first = await hosts.service(hosts.first).start()
         first.put(store("payments"))
-        await first.wait_until_shared()
+        await first.publish_changes_to_other_hosts()
         assert names(await own.start()) == {"payments"}
 
     asyncio.run(scenario())
@@ -125,7 +125,7 @@ def test_key_stores_of_version_0_2_get_a_key_that_all_hosts_have():
         service = hosts.service(hosts.first, versed=False)
         register = await service.start()
         register.put(store("payments"))
-        await register.wait_until_shared()
+        await register.publish_changes_to_other_hosts()
         other = hosts.service(hosts.second)
         with pytest.raises(OperatorError):
             await other.start()
@@ -144,7 +144,7 @@ def test_a_host_that_left_opens_nothing_new():
         service, other = hosts.service(hosts.first), hosts.service(hosts.second)
         register = await service.start()
         register.put(store("payments"))
-        await register.wait_until_shared()
+        await register.publish_changes_to_other_hosts()
         await other.start()
         backup = deepcopy(service.disk)
         hosts.second.domain = Domain(hosts.first.person, hosts.second.person)  # it follows no further
@@ -152,9 +152,11 @@ def test_a_host_that_left_opens_nothing_new():
         assert hosts.first.follow()
         await service.look(register)
         register.put(store("salaries"))
-        await register.wait_until_shared()
+        await register.publish_changes_to_other_hosts()
         with pytest.raises(SealError):
-            await pull_shared_registry(KeyStoreRegistry(other.disk, SEEDED_RANDOMNESS).file, hosts.shared, other.keys)
+            await update_local_registry_from_database(
+                KeyStoreRegistry(other.disk, SEEDED_RANDOMNESS).file, hosts.shared, other.keys
+            )
         for disk in (other.disk, backup):
             assert names(KeyStoreRegistry(disk, SEEDED_RANDOMNESS)) == {"payments"}
         assert names(KeyStoreRegistry(service.disk, SEEDED_RANDOMNESS)) == {"payments", "salaries"}
@@ -169,7 +171,7 @@ def test_a_service_that_was_away_for_several_keys_comes_back():
     async def scenario():
         register = await hosts.service(hosts.first).start()
         register.put(store("payments"))
-        await register.wait_until_shared()
+        await register.publish_changes_to_other_hosts()
         for now in range(3):
             hosts.first.credentials.replace_keys(SealingKeyPurpose, DEFAULT_TIME_MS + now)
         replacement = hosts.service(hosts.first)  # the disk is lost
@@ -207,11 +209,11 @@ def test_what_a_stranger_writes_to_the_database_can_be_removed():
         service = hosts.service(hosts.first)
         register = await service.start()
         register.put(store("payments"))
-        await register.wait_until_shared()
+        await register.publish_changes_to_other_hosts()
         of_stranger = await false.service(false.first).start()
         for name in ("one", "two", "three"):
             of_stranger.put(store(name))
-            await of_stranger.wait_until_shared()
+            await of_stranger.publish_changes_to_other_hosts()
         hosts.shared.row = false.shared.row
         for one in (service, hosts.service(hosts.second)):
             with pytest.raises(OperatorError):
@@ -249,7 +251,7 @@ class DyingDisk(MemoryDisk):
 @pytest.mark.parametrize("is_keyed", [False, True])
 def test_a_new_key_loses_nothing_wherever_the_process_is_killed(is_keyed):
     """And the next start completes the replacement."""
-    keys = [Secret.from_buffer(bytearray(SEEDED_RANDOMNESS.token(32))) for _ in range(2)]
+    keys = [Secret.from_buffer(bytearray(SEEDED_RANDOMNESS.generate_bytes(32))) for _ in range(2)]
     for steps in range(6):
         disk = DyingDisk(SEEDED_RANDOMNESS)
         register = KeyStoreRegistry(disk, SEEDED_RANDOMNESS)
@@ -273,7 +275,7 @@ def test_nobody_else_gets_the_keys():
     hosts = Hosts()
 
     def is_refused(key):
-        client = KeyStoreRegistryKeysClient(hosts.wire, "a", key, lambda: hosts.domain.state, SEEDED_RANDOMNESS)
+        client = RegistryEncryptionKeyFetcher(hosts.wire, "a", key, lambda: hosts.domain.state, SEEDED_RANDOMNESS)
         with pytest.raises(PeerUnavailable):
             asyncio.run(client.fetch_keys())
 
@@ -284,7 +286,7 @@ def test_nobody_else_gets_the_keys():
     def relayed(to, message):
         if to == "back":
             return message
-        other = RecipientKey.generate(SEEDED_RANDOMNESS).public
+        other = RecipientKey.generate(SEEDED_RANDOMNESS).public_key
         return authentication.encode(
             replace(authentication.decode_message_to_authentication_service(message), recipient=other)
         )

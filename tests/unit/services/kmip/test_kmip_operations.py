@@ -32,8 +32,8 @@ from tests.kmip_messages import attribute, cipher_parameters, identify, operatio
 from tests.simulators.kmip_objects import CALLER, START_SECONDS, MemoryKmipService
 
 KEY = identify("0")
-BLOCK = ttlv.byte_string(Tag.DATA, bytes(16))
-IV = ttlv.byte_string(Tag.IV_COUNTER_NONCE, bytes(16))
+BLOCK = ttlv.build_byte_string_item(Tag.DATA, bytes(16))
+IV = ttlv.build_byte_string_item(Tag.IV_COUNTER_NONCE, bytes(16))
 CBC, ECB, GCM = map(cipher_parameters, CipherMode)
 RSA_PUBLIC = KeyBlock(ObjectType.PUBLIC_KEY, KeyFormat.X_509, Algorithm.RSA, 256)
 EC_PUBLIC_KEY = (
@@ -59,7 +59,7 @@ def client():
 
 
 def on_error(option):
-    return [ttlv.enumeration(Tag.BATCH_ERROR_CONTINUATION_OPTION, option)]
+    return [ttlv.build_enumeration_item(Tag.BATCH_ERROR_CONTINUATION_OPTION, option)]
 
 
 def get_state(client, identifier="0"):
@@ -79,9 +79,9 @@ INVALID_OPERATIONS = {
     "two lengths": (kmip.create(attribute("Cryptographic Length", 128)), Reason.ILLEGAL_OPERATION),
     "usage limits": (kmip.create(attribute("Usage Limits", "")), Reason.FEATURE_NOT_SUPPORTED),
     "too many attributes": (kmip.create(attribute("x-a", "a" * 16_384)), Reason.INVALID_FIELD),
-    "a template": (kmip.create(ttlv.structure(0x420053)), Reason.FEATURE_NOT_SUPPORTED),
+    "a template": (kmip.create(ttlv.build_structure_item(0x420053)), Reason.FEATURE_NOT_SUPPORTED),
     "a certificate": (
-        operation(Operation.REGISTER, ttlv.enumeration(Tag.OBJECT_TYPE, 1)),
+        operation(Operation.REGISTER, ttlv.build_enumeration_item(Tag.OBJECT_TYPE, 1)),
         Reason.FEATURE_NOT_SUPPORTED,
     ),
     "an empty value": (kmip.register(kmip.PASSWORD, b""), Reason.INVALID_FIELD),
@@ -91,13 +91,19 @@ INVALID_OPERATIONS = {
     "not RSA": (kmip.register(RSA_PUBLIC, EC_PUBLIC_KEY), Reason.INVALID_FIELD),
     "a missing object": (operation(Operation.GET, identify("9")), Reason.ITEM_NOT_FOUND),
     "no placeholder": (operation(Operation.DESTROY), Reason.ITEM_NOT_FOUND),
-    "a wrapped Get": (operation(Operation.GET, KEY, ttlv.structure(0x420047)), Reason.FEATURE_NOT_SUPPORTED),
+    "a wrapped Get": (operation(Operation.GET, KEY, ttlv.build_structure_item(0x420047)), Reason.FEATURE_NOT_SUPPORTED),
     "another format": (
-        operation(Operation.GET, KEY, ttlv.enumeration(Tag.KEY_FORMAT_TYPE, 7)),
+        operation(Operation.GET, KEY, ttlv.build_enumeration_item(Tag.KEY_FORMAT_TYPE, 7)),
         Reason.KEY_FORMAT_TYPE_NOT_SUPPORTED,
     ),
-    "a number as ID": (operation(Operation.GET, ttlv.integer(Tag.UNIQUE_IDENTIFIER, 0)), Reason.INVALID_FIELD),
-    "a negative offset": (operation(Operation.LOCATE, ttlv.integer(Tag.OFFSET_ITEMS, -1)), Reason.INVALID_FIELD),
+    "a number as ID": (
+        operation(Operation.GET, ttlv.build_integer_item(Tag.UNIQUE_IDENTIFIER, 0)),
+        Reason.INVALID_FIELD,
+    ),
+    "a negative offset": (
+        operation(Operation.LOCATE, ttlv.build_integer_item(Tag.OFFSET_ITEMS, -1)),
+        Reason.INVALID_FIELD,
+    ),
     "a search by digest": (operation(Operation.LOCATE, attribute("Digest", ())), Reason.FEATURE_NOT_SUPPORTED),
     "many filters": (operation(Operation.LOCATE, *[attribute("x-a", "")] * 33), Reason.INVALID_FIELD),
     "a new state": (operation(Operation.MODIFY_ATTRIBUTE, KEY, attribute("State", 2)), Reason.PERMISSION_DENIED),
@@ -120,15 +126,15 @@ INVALID_OPERATIONS = {
     "no IV": (operation(Operation.ENCRYPT, KEY, CBC, BLOCK), Reason.INVALID_MESSAGE),
     "an IV for ECB": (operation(Operation.ENCRYPT, KEY, ECB, BLOCK, IV), Reason.INVALID_FIELD),
     "half a block": (
-        operation(Operation.ENCRYPT, KEY, ECB, ttlv.byte_string(Tag.DATA, b"a")),
+        operation(Operation.ENCRYPT, KEY, ECB, ttlv.build_byte_string_item(Tag.DATA, b"a")),
         Reason.CRYPTOGRAPHIC_FAILURE,
     ),
     "additional data for CBC": (
-        operation(Operation.ENCRYPT, KEY, CBC, BLOCK, IV, ttlv.byte_string(0x4200FE, b"a")),
+        operation(Operation.ENCRYPT, KEY, CBC, BLOCK, IV, ttlv.build_byte_string_item(0x4200FE, b"a")),
         Reason.INVALID_FIELD,
     ),
     "a stream": (
-        operation(Operation.ENCRYPT, KEY, CBC, BLOCK, IV, ttlv.boolean(0x4200D7, value=True)),
+        operation(Operation.ENCRYPT, KEY, CBC, BLOCK, IV, ttlv.build_boolean_item(0x4200D7, value=True)),
         Reason.FEATURE_NOT_SUPPORTED,
     ),
     "bad padding": (
@@ -152,8 +158,12 @@ def test_an_invalid_operation_gets_its_reason_and_changes_nothing(client, item, 
         (kmip.encode_request(kmip.create(), version=Version(2, 0)), V1_0, "KMIP 2.0 is not supported"),
         (kmip.encode_request(), V1_4, "1 to 64 items"),
         (kmip.encode_request(*[kmip.create()] * (messages.MAX_BATCH_ITEMS + 1)), V1_4, "1 to 64 items"),
-        (kmip.encode_request(kmip.create(), ttlv.structure(Tag.BATCH_ITEM), version=V1_2), V1_2, "must contain"),
-        (kmip.encode_request(kmip.create(), ttlv.integer(0x540000, 0)), V1_4, "Batch Count is 2"),
+        (
+            kmip.encode_request(kmip.create(), ttlv.build_structure_item(Tag.BATCH_ITEM), version=V1_2),
+            V1_2,
+            "must contain",
+        ),
+        (kmip.encode_request(kmip.create(), ttlv.build_integer_item(0x540000, 0)), V1_4, "Batch Count is 2"),
     ],
     ids=["truncated", "version 2", "empty", "long", "no operation", "wrong count"],
 )
@@ -186,16 +196,21 @@ def test_an_item_never_falls_back_to_an_older_placeholder(client, failing):
 
 @pytest.mark.parametrize(("is_critical", "reason"), [(False, None), (True, Reason.FEATURE_NOT_SUPPORTED)])
 def test_only_a_critical_extension_is_rejected(client, is_critical, reason):
-    extension = ttlv.structure(Tag.MESSAGE_EXTENSION, ttlv.boolean(Tag.CRITICALITY_INDICATOR, value=is_critical))
-    assert client.fail(ttlv.structure(Tag.BATCH_ITEM, *kmip.create().fields, extension)) == reason
+    extension = ttlv.build_structure_item(
+        Tag.MESSAGE_EXTENSION, ttlv.build_boolean_item(Tag.CRITICALITY_INDICATOR, value=is_critical)
+    )
+    assert client.fail(ttlv.build_structure_item(Tag.BATCH_ITEM, *kmip.create().fields, extension)) == reason
 
 
 def test_the_maximum_response_size_is_exact_but_never_hides_a_change(client):
     get = operation(Operation.GET, KEY)
     size = len(client.exchange(kmip.encode_request(get)))
-    assert client.fail(get, header=[ttlv.integer(Tag.MAXIMUM_RESPONSE_SIZE, size)]) is None
-    assert client.fail(get, header=[ttlv.integer(Tag.MAXIMUM_RESPONSE_SIZE, size - 1)]) == Reason.RESPONSE_TOO_LARGE
-    assert client.store(kmip.create(), header=[ttlv.integer(Tag.MAXIMUM_RESPONSE_SIZE, 1)]) == "1"
+    assert client.fail(get, header=[ttlv.build_integer_item(Tag.MAXIMUM_RESPONSE_SIZE, size)]) is None
+    assert (
+        client.fail(get, header=[ttlv.build_integer_item(Tag.MAXIMUM_RESPONSE_SIZE, size - 1)])
+        == Reason.RESPONSE_TOO_LARGE
+    )
+    assert client.store(kmip.create(), header=[ttlv.build_integer_item(Tag.MAXIMUM_RESPONSE_SIZE, 1)]) == "1"
 
 
 @pytest.mark.parametrize(
@@ -269,7 +284,7 @@ def test_gcm_accepts_only_a_valid_tag_of_at_least_12_bytes(client):
     tag = encrypted.require(Tag.AUTHENTICATED_ENCRYPTION_TAG).as_bytes()
 
     def decrypt(sent):
-        sent_tag = ttlv.byte_string(Tag.AUTHENTICATED_ENCRYPTION_TAG, sent)
+        sent_tag = ttlv.build_byte_string_item(Tag.AUTHENTICATED_ENCRYPTION_TAG, sent)
         return operation(Operation.DECRYPT, KEY, GCM, encrypted.require(Tag.DATA), IV, sent_tag)
 
     assert client.call(decrypt(tag[:12])).require(Tag.DATA) == BLOCK
@@ -278,14 +293,14 @@ def test_gcm_accepts_only_a_valid_tag_of_at_least_12_bytes(client):
 
 
 def test_everything_that_encrypt_accepts_fits_into_a_request_to_decrypt(client):
-    parameters = cipher_parameters(CipherMode.CBC, Padding.PKCS5, ttlv.boolean(Tag.RANDOM_IV, value=True))
-    largest = ttlv.byte_string(Tag.DATA, bytes(encryption.MAX_PLAINTEXT_BYTES))
+    parameters = cipher_parameters(CipherMode.CBC, Padding.PKCS5, ttlv.build_boolean_item(Tag.RANDOM_IV, value=True))
+    largest = ttlv.build_byte_string_item(Tag.DATA, bytes(encryption.MAX_PLAINTEXT_BYTES))
     decrypt = operation(
         Operation.DECRYPT, parameters, *client.apply(Operation.ENCRYPT, "0", parameters, largest).fields
     )
     assert len(kmip.encode_request(decrypt)) < messages.MAX_REQUEST_BYTES
     assert client.call(decrypt).require(Tag.DATA) == largest
-    additional = ttlv.byte_string(Tag.AUTHENTICATED_ENCRYPTION_ADDITIONAL_DATA, b"a")
+    additional = ttlv.build_byte_string_item(Tag.AUTHENTICATED_ENCRYPTION_ADDITIONAL_DATA, b"a")
     assert client.fail(operation(Operation.ENCRYPT, KEY, GCM, largest, IV, additional)) == Reason.INVALID_FIELD
 
 
@@ -316,8 +331,8 @@ def test_locate_does_not_compare_each_field_of_a_structure_with_each(client, mon
             return str.__eq__(self, other)
 
     def build_attribute(kind):
-        fields = [ttlv.text(0x540001, kind(number)) for number in range(100)]
-        return Attribute("x-a", ttlv.structure(Tag.ATTRIBUTE_VALUE, *fields))
+        fields = [ttlv.build_text_item(0x540001, kind(number)) for number in range(100)]
+        return Attribute("x-a", ttlv.build_structure_item(Tag.ATTRIBUTE_VALUE, *fields))
 
     key = client.store(kmip.create(build_attribute(str).to_item()))
     monkeypatch.setattr(
@@ -339,7 +354,9 @@ def test_instances_of_an_attribute_keep_their_index(client):
     for index, value in enumerate("abc"):
         added = client.apply(Operation.ADD_ATTRIBUTE, "0", attribute("x-a", value))
         assert added.require(Tag.ATTRIBUTE) == attribute("x-a", value, index)
-    client.apply(Operation.DELETE_ATTRIBUTE, "0", *kmip.name_attributes("x-a"), ttlv.integer(Tag.ATTRIBUTE_INDEX, 1))
+    client.apply(
+        Operation.DELETE_ATTRIBUTE, "0", *kmip.name_attributes("x-a"), ttlv.build_integer_item(Tag.ATTRIBUTE_INDEX, 1)
+    )
     client.apply(Operation.MODIFY_ATTRIBUTE, "0", attribute("x-a", "d", 2))
     listed = client.apply(Operation.GET_ATTRIBUTES, "0", *kmip.name_attributes("x-a"))
     assert listed.find_all(Tag.ATTRIBUTE) == [attribute("x-a", "a"), attribute("x-a", "d", 2)]
@@ -359,7 +376,7 @@ def test_locate_needs_every_filter_to_match(client):
         [attribute("Activation Date", 1)],
         [attribute("Name", "first"), group],
         [attribute("Unique Identifier", "9")],
-        [ttlv.integer(Tag.STORAGE_STATUS_MASK, 2)],
+        [ttlv.build_integer_item(Tag.STORAGE_STATUS_MASK, 2)],
     ):
         assert client.locate(*filters) == []
 
@@ -368,7 +385,7 @@ def test_locate_fails_rather_than_return_part_of_a_list(client, monkeypatch):
     monkeypatch.setattr(operations, "MAX_LOCATED_OBJECTS", 1)
     client.store(kmip.create())
     assert client.fail(operation(Operation.LOCATE)) == Reason.RESPONSE_TOO_LARGE
-    assert client.locate(ttlv.integer(Tag.MAXIMUM_ITEMS, 1)) == ["0"]
+    assert client.locate(ttlv.build_integer_item(Tag.MAXIMUM_ITEMS, 1)) == ["0"]
 
 
 def test_the_names_that_pykmip_gives_to_unnamed_objects_may_repeat(client):

@@ -154,7 +154,7 @@ def test_no_client_connects_until_the_certificates_have_been_listed(listener):
 
     async def connect():
         refreshing = asyncio.create_task(waiting.run(lambda: None, pytest.fail))
-        context = await waiting.get_context()
+        context = await waiting.get_tls_context()
         refreshing.cancel()
         return context
 

@@ -15,7 +15,7 @@ from keystead.core.domain.change_request import APPROVED_REQUEST_CODEC, AddOpera
 from keystead.core.domain.state import Permission
 from keystead.core.format_level import PermittedFormatLevel
 from keystead.core.keys.kmip import (
-    CLIENT_POLICY,
+    IDENTITY_POLICY_FOR_KMIP_CLIENTS,
     compute_name_digest,
     format_name_index_entry,
     format_owner_index_entry,
@@ -40,7 +40,7 @@ from keystead.key_requests.execution import KeyStoreRelay, RequestExecutor
 from keystead.key_requests.location import RecordLocator
 from keystead.key_requests.records_cache import RecordsCache
 from keystead.services.kmip.object_store import (
-    MAX_QUOTA_AND_RETRY_WAIT_SECONDS,
+    MAX_WAIT_PER_REQUEST_SECONDS,
     BlockingRateLimiter,
     KmipCaller,
     KmipObjectStore,
@@ -56,7 +56,9 @@ SECRET = b"correct horse battery staple"
 DAY_MS = 86_400_000
 
 
-def build_user_claims(name: str, account: str = ACCOUNT, policy: str = CLIENT_POLICY) -> dict[str, Any]:
+def build_user_claims(
+    name: str, account: str = ACCOUNT, policy: str = IDENTITY_POLICY_FOR_KMIP_CLIENTS
+) -> dict[str, Any]:
     """Return the claims of a user that a certificate has identified."""
     return {
         "principal": f"arn:aws:iam::{account}:user/kmip/{name}",
@@ -500,7 +502,7 @@ async def test_a_call_is_retried_unless_it_may_have_been_stored(site: Installati
 def test_requests_over_a_quota_wait_their_turn_up_to_a_limit() -> None:
     """One second's worth passes at once. A request that is refused takes no turn, and accounts are independent."""
     quotas = BlockingRateLimiter({"quota": 4.0})
-    delays = [quotas.reserve("a", "quota", 0.0, MAX_QUOTA_AND_RETRY_WAIT_SECONDS) for _ in range(50)]
+    delays = [quotas.reserve("a", "quota", 0.0, MAX_WAIT_PER_REQUEST_SECONDS) for _ in range(50)]
     assert delays == [0.0] * 4 + [number / 4 for number in range(1, 41)] + [None] * 6
-    assert quotas.reserve("b", "quota", 0.0, MAX_QUOTA_AND_RETRY_WAIT_SECONDS) == 0.0
-    assert quotas.reserve("a", "quota", 1.0, 1.0 + MAX_QUOTA_AND_RETRY_WAIT_SECONDS) == 9.25
+    assert quotas.reserve("b", "quota", 0.0, MAX_WAIT_PER_REQUEST_SECONDS) == 0.0
+    assert quotas.reserve("a", "quota", 1.0, 1.0 + MAX_WAIT_PER_REQUEST_SECONDS) == 9.25

@@ -13,14 +13,14 @@ from keystead.core.domain.change_request import DomainChange
 from keystead.core.domain.quorum import QuorumRules
 from keystead.core.domain.state import Permission
 from keystead.core.protocols import links
-from keystead.persistence.domain_directory import DomainDirectory, DomainDocuments, publish_genesis
+from keystead.persistence.domain_directory import DomainDirectory, DomainTokenFiles, publish_genesis_document
 from keystead.primitives.openssh import OperatorKey
-from keystead.services.link.documents import DocumentSynchronizer
+from keystead.services.link.documents import DomainVersionSynchronizer
 from keystead.services.link.hosts import KnownHosts
 from keystead.services.link.peers import Peer, PeerAddress, RemoteService
 from keystead.services.link.readiness import ReadinessTracker
 from keystead.services.link.server import HANDSHAKE_TIMEOUT_SECONDS, LinkServer
-from keystead.services.link.trust import LinkAuthenticator
+from keystead.services.link.trust import PeerHostAuthenticator
 from keystead.transport.unix import BoundSocket
 from tests.simulators.modules import publish
 from tests.simulators.parties import Parties, make_quorum_rule, person
@@ -105,12 +105,12 @@ class Host:
         self.folder = folder
         self.log = Events()
         self.disk = MemoryDisk(SeededRandomness(1, name))
-        publish_genesis(self.disk, domain.parties.genesis)
+        publish_genesis_document(self.disk, domain.parties.genesis)
         domain.publish(self.disk)
         directory = DomainDirectory(self.disk, domain.parties.state.domain_id)
-        self.trust = LinkAuthenticator(key or LINKS[name].key, directory.state)
-        self.documents = DocumentSynchronizer(
-            directory, DomainDocuments(self.disk), self.trust.set_domain_state, self.log, KnownHosts({})
+        self.trust = PeerHostAuthenticator(key or LINKS[name].key, directory.state)
+        self.documents = DomainVersionSynchronizer(
+            directory, DomainTokenFiles(self.disk), self.trust.set_domain_state, self.log, KnownHosts({})
         )
         self.listen(socket.create_server(("127.0.0.1", 0)), offers or {}, patience)
         self.services: list[RemoteService] = []

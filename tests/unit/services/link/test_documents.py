@@ -10,8 +10,8 @@ from keystead.core.domain.change_request import AddDomainKey, AddOperator, Remov
 from keystead.core.domain.state import Operator, Permission
 from keystead.core.protocols import links
 from keystead.errors import FormatError
-from keystead.persistence.domain_directory import DomainDirectory, DomainDocuments
-from keystead.services.link.documents import MAX_SYNC_CONNECTIONS_PER_HOST, DocumentExchange
+from keystead.persistence.domain_directory import DomainDirectory, DomainTokenFiles
+from keystead.services.link.documents import MAX_SYNC_CONNECTIONS_PER_HOST, DomainSyncConnection
 from tests.simulators.modules import publish
 from tests.simulators.parties import person
 from tests.unit.services.link.joined_hosts import LINKS, Domain, Host, run_on_uvloop
@@ -38,7 +38,7 @@ def changed(*changes) -> Domain:
 
 def test_a_host_that_is_behind_fetches_every_version(tmp_path: Path) -> None:
     """Whichever end connected. The other roles of the host can verify what was written."""
-    newcomer = Operator.from_public_key("newcomer", person("newcomer").key.public, frozenset({Permission.LINK}))
+    newcomer = Operator.from_public_key("newcomer", person("newcomer").key.public_key, frozenset({Permission.LINK}))
     domain = changed(AddDomainKey(), AddOperator(newcomer), AddDomainKey())
 
     async def main() -> None:
@@ -96,11 +96,11 @@ def test_documents_that_a_module_would_refuse_are_not_written(tmp_path: Path) ->
     async def main() -> None:
         async with hosts(tmp_path, Domain(), Domain()) as (first, second):
             publish(second.disk, 1, token, [])
-            second.documents.newest = links.LatestVersionNotice(1, domain.parties.hash)
+            second.documents.newest = links.LatestDomainVersionNotice(1, domain.parties.hash)
             first.exchange_documents(second)
             refused = await first.log.until("documents_refused", host="host-b", version=1)
             assert refused["reason"] == "PromiseMissing"
-            assert DomainDocuments(first.disk).token(1) is None
+            assert DomainTokenFiles(first.disk).read_domain_token(1) is None
 
     run_on_uvloop(main())
 
@@ -128,7 +128,7 @@ def test_a_valid_token_is_not_replaced(tmp_path: Path) -> None:
             ours.publish(first.disk)
             first.exchange_documents(second)
             await first.log.until("domain_forked", newest=1)
-            assert DomainDocuments(first.disk).token(1) == ours.versions[0][0]
+            assert DomainTokenFiles(first.disk).read_domain_token(1) == ours.versions[0][0]
 
     run_on_uvloop(main())
 
@@ -161,7 +161,7 @@ def test_of_too_many_exchanges_with_a_host_the_oldest_ends(tmp_path: Path) -> No
         async with hosts(tmp_path, Domain()) as (first,):
             wires = [Wire() for _ in range(MAX_SYNC_CONNECTIONS_PER_HOST + 2)]
             for wire in wires:
-                exchange = DocumentExchange(first.documents, "host-b", accepted=True)
+                exchange = DomainSyncConnection(first.documents, "host-b", accepted=True)
                 exchange.on_channel_open(wire)
             assert [wire.closed for wire in wires] == [True, True, *[False] * MAX_SYNC_CONNECTIONS_PER_HOST]
             exchange.on_channel_message(b"nonsense")
@@ -172,6 +172,9 @@ def test_of_too_many_exchanges_with_a_host_the_oldest_ends(tmp_path: Path) -> No
 
 def test_a_message_has_a_limited_number_of_parts() -> None:
     """Each costs a file to read, or a signature to verify."""
-    for message in ([2, 8, [bytes(16)] * (links.MAX_MEMBERS + 1)], [3, 8, b"", [b""] * (links.MAX_MEMBERS + 1)]):
+    for message in (
+        [2, 8, [bytes(16)] * (links.MAX_SECURITY_MODULES_PER_MESSAGE + 1)],
+        [3, 8, b"", [b""] * (links.MAX_SECURITY_MODULES_PER_MESSAGE + 1)],
+    ):
         with pytest.raises(FormatError):
             links.MESSAGE_CODEC.decode(msgspec.msgpack.encode(message))

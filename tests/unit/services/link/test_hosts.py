@@ -9,12 +9,12 @@ from keystead.core.domain.change_request import AddDomainKey
 from keystead.core.protocols.links import (
     MAX_HOSTS,
     MESSAGE_CODEC,
-    MIN_FORMAT_LEVEL_FOR_HOST_LISTS,
+    MIN_FORMAT_LEVEL_FOR_DISCOVERY,
     HostAddress,
     HostList,
 )
 from keystead.errors import FormatError
-from keystead.persistence.domain_directory import publish_format_level
+from keystead.persistence.domain_directory import publish_data_format_level
 from keystead.services.link.hosts import KnownHosts
 from tests.unit.services.link.joined_hosts import Domain, Host, run_on_uvloop
 
@@ -123,7 +123,7 @@ def test_a_host_in_between_tells_two_others_of_each_other(tmp_path: Path) -> Non
         for host, own, told in zip(hosts, (A, B, C), known, strict=True):
             told.own = own
             host.documents.hosts = told
-            publish_format_level(host.disk, MIN_FORMAT_LEVEL_FOR_HOST_LISTS)
+            publish_data_format_level(host.disk, MIN_FORMAT_LEVEL_FOR_DISCOVERY)
         for host in (hosts[0], hosts[2]):
             host.exchange_documents(hosts[1])
         await known[0].until("host-c")
@@ -143,7 +143,7 @@ def test_older_links_are_told_nothing(tmp_path: Path) -> None:
         first, second = (Host(domain, name, tmp_path) for name in ("host-a", "host-b"))
         for host, own in ((first, A), (second, B)):
             host.documents.hosts.own = own
-            publish_format_level(host.disk, MIN_FORMAT_LEVEL_FOR_HOST_LISTS - 1)
+            publish_data_format_level(host.disk, MIN_FORMAT_LEVEL_FOR_DISCOVERY - 1)
         first.exchange_documents(second)
         domain.change(AddDomainKey())
         domain.publish(second.disk)

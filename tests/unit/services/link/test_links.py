@@ -16,11 +16,11 @@ from keystead.core.domain.change_request import AddOperator, RemoveOperator
 from keystead.core.domain.state import Operator, Permission
 from keystead.core.protocols.links import ForwardConnectionRequest
 from keystead.errors import PeerUnavailable
-from keystead.persistence.domain_directory import DomainDocuments
+from keystead.persistence.domain_directory import DomainTokenFiles
 from keystead.primitives import operator_certificates
 from keystead.primitives.openssh import OperatorKey
 from keystead.services.link import server, trust
-from keystead.services.link.forwarding import LINGER_SECONDS, ForwardingProtocol, enable_dead_peer_detection
+from keystead.services.link.forwarding import LINGER_SECONDS, TunnelEndpoint, enable_dead_peer_detection
 from keystead.services.link.peers import Peer, PeerAddress, PeerRegistry
 from keystead.transport.unix import BoundSocket
 from tests.certificates import create_localhost_certificate
@@ -148,7 +148,8 @@ def test_a_stranger_gets_nothing(tmp_path: Path) -> None:
                 contexts.append(context)
             state = domain.parties.state
             contexts += [
-                trust.LinkAuthenticator(one.key, state).get_client_context("host-b") for one in (STRANGER, FRONT_END)
+                trust.PeerHostAuthenticator(one.key, state).get_client_context("host-b")
+                for one in (STRANGER, FRONT_END)
             ]
             for context in contexts:
                 assert await heard_by_stranger(second.address, context) == b""
@@ -271,7 +272,7 @@ def test_the_domain_decides_at_once_who_is_connected(tmp_path: Path) -> None:
             assert await heard(path, b"hello") == b"hello"
             domain.change(RemoveOperator(LINKS["host-a"].operator.id))
             domain.change(
-                AddOperator(Operator.from_public_key("host-d", STRANGER.key.public, frozenset({Permission.LINK})))
+                AddOperator(Operator.from_public_key("host-d", STRANGER.key.public_key, frozenset({Permission.LINK})))
             )
             domain.publish(second.disk)
             await second.documents.refresh()
@@ -288,8 +289,10 @@ def test_a_new_host_is_reached_while_the_domain_adds_it(tmp_path: Path) -> None:
 
     async def main() -> None:
         async with joined(tmp_path) as (domain, first, _, _):
-            added = AddOperator(Operator.from_public_key("host-d", STRANGER.key.public, frozenset({Permission.LINK})))
-            documents = DomainDocuments(first.disk)
+            added = AddOperator(
+                Operator.from_public_key("host-d", STRANGER.key.public_key, frozenset({Permission.LINK}))
+            )
+            documents = DomainTokenFiles(first.disk)
             documents.publish_pending_token(domain.parties.token(domain.parties.request(added), ADA))
             await first.documents.refresh()
             assert first.trust.get_client_context("host-d")
@@ -363,7 +366,7 @@ def test_strangers_keep_no_link_out(tmp_path: Path, monkeypatch: pytest.MonkeyPa
 
 def test_one_link_has_a_limited_number_of_connections(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """A captured link cannot take all of them; one that closes makes room."""
-    monkeypatch.setattr(trust, "MAX_CONNECTIONS_PER_LINK", 2)
+    monkeypatch.setattr(trust, "MAX_INCOMING_CONNECTIONS_PER_HOST", 2)
 
     async def main() -> None:
         async with joined(tmp_path) as (domain, first, second, _):
@@ -497,12 +500,12 @@ class Wire(asyncio.Transport):
 
 def test_a_slow_reader_makes_the_other_end_wait() -> None:
     """So a connection uses a limited amount of memory, in both directions."""
-    wires, ends = (Wire(), Wire()), (ForwardingProtocol(), ForwardingProtocol())
+    wires, ends = (Wire(), Wire()), (TunnelEndpoint(), TunnelEndpoint())
     for wire, end in zip(wires, ends, strict=True):
         end.connection_made(wire)
     ends[0].data_received(b"early")
     assert not wires[0].is_read
-    ends[0].join(ends[1])
+    ends[0].pair_with(ends[1])
     assert wires[0].is_read
     assert wires[1].written == b"early"
     for slow, fast in ((0, 1), (1, 0)):
@@ -517,10 +520,10 @@ def test_what_was_sent_before_the_end_still_arrives_unless_nobody_takes_it() -> 
     """The other connection is closed in order, and cut off after a while."""
 
     async def main() -> None:
-        wires, ends = (Wire(), Wire()), (ForwardingProtocol(), ForwardingProtocol())
+        wires, ends = (Wire(), Wire()), (TunnelEndpoint(), TunnelEndpoint())
         for wire, end in zip(wires, ends, strict=True):
             end.connection_made(wire)
-        ends[0].join(ends[1])
+        ends[0].pair_with(ends[1])
         ends[0].connection_lost(None)
         assert (wires[1].is_closed, wires[1].is_aborted) == (True, False)
         await asyncio.sleep(LINGER_SECONDS + 1)

@@ -103,7 +103,7 @@ def test_a_nonce_for_generated_secrets_is_drawn_after_them(
         drawn.append(bytes(buffer))
 
     def token(size: int) -> bytes:
-        drawn.append(randomness.token(size))
+        drawn.append(randomness.generate_bytes(size))
         return drawn[-1]
 
     monkeypatch.setattr(customer.vault, "_randomness", SimpleNamespace(fill=fill, token=token))

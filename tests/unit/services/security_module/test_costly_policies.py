@@ -9,7 +9,12 @@ from msgspec.structs import replace
 from keystead.core.keys.attachments import KeyGrant, encode_grants
 from keystead.core.keys.metadata import decode_metadata, encode_metadata
 from keystead.core.keys.record import GRANTS_ATTACHMENT, KeyRecord, compute_attachment_digest
-from keystead.core.policy.budget import EVALUATION_STEPS_PER_MS, MAX_BURST_MS, MAX_EVALUATION_STEPS, Budget
+from keystead.core.policy.budget import (
+    CPU_BURST_ALLOWANCE_PER_ACCOUNT_MS,
+    EVALUATION_STEPS_PER_MS,
+    MAX_EVALUATION_STEPS,
+    PolicyEvaluationBudget,
+)
 from keystead.core.policy.document import MAX_POLICY_BYTES
 from keystead.core.protocols.module_session.work import MAX_ITEMS_PER_FRAME
 from keystead.identifiers import KeyId, root_arn
@@ -18,7 +23,7 @@ from tests.simulators.modules import ACCOUNT, FrontEnd, ModuleDomain
 pytestmark = pytest.mark.slow
 
 OTHER = "444455556666"
-MAX_STEPS_PER_FRAME = 2 * MAX_EVALUATION_STEPS + MAX_BURST_MS * EVALUATION_STEPS_PER_MS
+MAX_STEPS_PER_FRAME = 2 * MAX_EVALUATION_STEPS + CPU_BURST_ALLOWANCE_PER_ACCOUNT_MS * EVALUATION_STEPS_PER_MS
 """Steps of one account in a frame: its share, and what was begun before that was taken."""
 
 
@@ -32,13 +37,13 @@ def _policy(**statement: Any) -> str:
 def spent(monkeypatch: pytest.MonkeyPatch) -> list[int]:
     """Records every charge."""
     made: list[int] = []
-    spend = Budget.spend
+    spend = PolicyEvaluationBudget.spend
 
-    def counted(budget: Budget, steps: int) -> None:
+    def counted(budget: PolicyEvaluationBudget, steps: int) -> None:
         spend(budget, steps)
         made.append(steps)
 
-    monkeypatch.setattr(Budget, "spend", counted)
+    monkeypatch.setattr(PolicyEvaluationBudget, "spend", counted)
     return made
 
 

@@ -9,17 +9,17 @@ from keystead.core.domain import holders as destruction
 from keystead.core.domain import release as followed
 from keystead.core.domain.change_request import (
     APPROVED_REQUEST_CODEC,
-    AbandonToken,
+    AbandonPendingDomainToken,
     AddDomainKey,
     AddMember,
     ApprovedRequest,
     DropDomainKey,
-    RecordSealingKeyDestruction,
+    MarkSealingKeysDestroyed,
     ReinstateDomainKey,
     RemoveMember,
     RenewSealingKey,
 )
-from keystead.core.domain.release import AbandonmentProof
+from keystead.core.domain.release import ProofOfAbandonedDomainToken
 from keystead.core.domain.state import MemberRole, SealingKeyStatus
 from keystead.core.protocols.module_session import messages
 from keystead.core.protocols.module_session.messages import ErrorResponse, Request, Response
@@ -38,7 +38,7 @@ from keystead.errors import (
     WrongPredecessor,
 )
 from keystead.primitives.digest import sha256
-from keystead.services.security_module.state.root_slot import FileRootSecretStorage
+from keystead.services.security_module.state.root_slot import RootSecretsInFiles
 from keystead.services.security_module.state.store import open_state_store
 from tests.simulators.modules import ModuleDomain, ModuleHost
 from tests.simulators.simulated_host import PowerCut
@@ -80,7 +80,9 @@ def test_a_dropped_domain_key_is_unrecoverable() -> None:
     for host, (identity, disk) in zip(domain.hosts, before, strict=True):
         renewed = host.module.identity
         assert renewed.id == identity.id
-        assert renewed.sealing.public == domain.state.members_by_id[renewed.id].sealing != identity.sealing.public
+        assert (
+            renewed.sealing.public_key == domain.state.members_by_id[renewed.id].sealing != identity.sealing.public_key
+        )
         (package,) = [one for one in body.packages if one.member == renewed.id]
         with pytest.raises(SealError):
             renewed.sealing.open(
@@ -106,10 +108,12 @@ def test_an_offer_is_made_once_for_each_predecessor() -> None:
     host.start()
     assert domain.offers() == again
     domain.change(AddDomainKey())
-    later = [offer.CODEC.decode(one) for one in domain.offers()]
+    later = [offer.PROPOSED_SEALING_KEY_CODEC.decode(one) for one in domain.offers()]
     assert [one.number for one in later] == [2, 2]
     assert {one.predecessor for one in later} == {domain.hash}
-    assert {one.sealing for one in later}.isdisjoint(offer.CODEC.decode(one).sealing for one in again)
+    assert {one.sealing for one in later}.isdisjoint(
+        offer.PROPOSED_SEALING_KEY_CODEC.decode(one).sealing for one in again
+    )
 
 
 def test_an_offer_is_for_one_change() -> None:
@@ -119,7 +123,10 @@ def test_an_offer_is_for_one_change() -> None:
     first, second = granted(host, messages.MakeOffer()), granted(host, messages.MakeOffer(old))
     assert isinstance(first, messages.ProposedSealingKeyResponse)
     assert isinstance(second, messages.ProposedSealingKeyResponse)
-    assert offer.CODEC.decode(first.offer).sealing != offer.CODEC.decode(second.offer).sealing
+    assert (
+        offer.PROPOSED_SEALING_KEY_CODEC.decode(first.offer).sealing
+        != offer.PROPOSED_SEALING_KEY_CODEC.decode(second.offer).sealing
+    )
     assert refused(host, messages.PromiseSuccessor(domain.propose(RenewSealingKey(first.offer))), OfferMissing)
     _promise(host, domain.propose(AddDomainKey()))
     assert granted(host, messages.MakeOffer(old)) == second
@@ -174,7 +181,7 @@ def test_a_token_for_a_lost_sealing_key_is_not_promised() -> None:
     host = domain.hosts[1]
     before = host.disk.snapshot()
     token = dropping(domain)
-    state_store = open_state_store(FileRootSecretStorage(host.disk, host.randomness), host.disk, host.randomness)
+    state_store = open_state_store(RootSecretsInFiles(host.disk, host.randomness), host.disk, host.randomness)
     state_store.offered_key = None
     state_store.create()
     host.start()
@@ -249,22 +256,24 @@ def test_a_removed_module_destroys_its_key_and_attests() -> None:
         domain.state.version,
     )
     after = leaving.module.identity
-    assert after.sealing.public != before.sealing.public
+    assert after.sealing.public_key != before.sealing.public_key
     with pytest.raises(ValueError, match="released"):
         before.sealing.get_secret().view[0]
     leaving.start()
-    assert leaving.module.identity.sealing.public == after.sealing.public
+    assert leaving.module.identity.sealing.public_key == after.sealing.public_key
     granted(leaving, messages.AttestDestruction())
-    assert leaving.module.identity.sealing.public == after.sealing.public
+    assert leaving.module.identity.sealing.public_key == after.sealing.public_key
     domain.hosts.remove(leaving)
-    domain.change(RecordSealingKeyDestruction(answer.attestation))
+    domain.change(MarkSealingKeysDestroyed(answer.attestation))
     assert [one.fate for one in domain.state.holders if one.module == before.id] == [SealingKeyStatus.DESTROYED]
     token = domain.propose(AddMember(leaving.member))
     promises = domain.promises(token)
     _catch_up(leaving, domain)
     for host in (*domain.hosts, leaving):
         granted(host, messages.Ingest(token, promises))
-    handed = granted(domain.hosts[0], messages.ExportRandomKey(leaving.module.membership.sign_installation_statement()))
+    handed = granted(
+        domain.hosts[0], messages.ExportRandomKey(leaving.module.membership.confirm_installed_domain_token())
+    )
     assert isinstance(handed, messages.ExportedTokenKeyResponse)
     granted(leaving, messages.ImportRandomKey(handed.sealed))
     assert (
@@ -294,7 +303,7 @@ def test_a_new_member_waits_for_the_domain_keys() -> None:
     for token, promises in zip(domain.tokens, domain.promised, strict=True):
         granted(host, messages.Ingest(token, promises))
     assert refused(
-        host, messages.ExportRandomKey(domain.hosts[0].module.membership.sign_installation_statement()), NotAMember
+        host, messages.ExportRandomKey(domain.hosts[0].module.membership.confirm_installed_domain_token()), NotAMember
     )
     assert refused(host, messages.Propose(domain.approved(AddDomainKey())), NoDomain)
     assert refused(host, messages.PromiseSuccessor(domain.tokens[-1]), NotAMember)
@@ -303,7 +312,7 @@ def test_a_new_member_waits_for_the_domain_keys() -> None:
 def _catch_up(host: ModuleHost, domain: ModuleDomain) -> None:
     """Install the newest version at a module."""
     state_store = open_state_store(
-        FileRootSecretStorage(domain.hosts[1].disk, host.randomness), domain.hosts[1].disk, host.randomness
+        RootSecretsInFiles(domain.hosts[1].disk, host.randomness), domain.hosts[1].disk, host.randomness
     )
     assert state_store.record is not None
     granted(host, messages.Ingest(state_store.record.token, state_store.record.promises))
@@ -313,7 +322,7 @@ def stranger_says(domain: ModuleDomain, token: bytes) -> bytes:
     """Return the statement of a non-member that it installed the token with this hash."""
     stranger = ModuleHost("stranger", domain, 9).module.identity
     return followed.INSTALL_CONFIRMATION_CODEC.encode(
-        followed.sign_install_confirmation(domain.state.domain, token, stranger.id, stranger.signing)
+        followed.confirm_domain_token_is_installed(domain.state.domain, token, stranger.id, stranger.signing)
     )
 
 
@@ -322,7 +331,7 @@ def test_domain_keys_are_handed_only_to_members_with_the_same_token() -> None:
     domain = ModuleDomain().with_key()
     one, other = domain.hosts
     assert refused(one, messages.ExportRandomKey(stranger_says(domain, domain.hash)), NotAMember)
-    earlier = other.module.membership.sign_installation_statement()
+    earlier = other.module.membership.confirm_installed_domain_token()
     granted(one, messages.ExportRandomKey(earlier))
     domain.change(AddDomainKey())
     assert refused(one, messages.ExportRandomKey(earlier), NotAMember)
@@ -339,7 +348,7 @@ def test_a_single_sealing_key_can_be_renewed() -> None:
     assert domain.hosts[0].module.identity.sealing is theirs.sealing
     assert domain.hosts[1].module.identity.sealing is not mine.sealing
     fates = {one.sealing: one.fate for one in domain.state.holders}
-    assert fates[sha256(mine.sealing.public)] is SealingKeyStatus.RENEWED
+    assert fates[sha256(mine.sealing.public_key)] is SealingKeyStatus.RENEWED
 
 
 def test_a_recovery_member_serves_no_requests() -> None:
@@ -356,7 +365,7 @@ def test_a_recovery_member_serves_no_requests() -> None:
 
 def abandoned(domain: ModuleDomain, token: bytes, *lost: bytes) -> bytes:
     """Return the quorum's request to abandon a token."""
-    return domain.approved(AbandonToken(domain_token.hash_token(token), tuple(sorted(lost))))
+    return domain.approved(AbandonPendingDomainToken(domain_token.hash_token(token), tuple(sorted(lost))))
 
 
 def released(host: ModuleHost, request: bytes) -> bytes:
@@ -378,11 +387,15 @@ def test_one_release_frees_the_others_from_their_promise() -> None:
     first, second = rivals(domain)
     _promise(one, first)
     request = abandoned(domain, first)
-    assert refused(one, messages.PromiseSuccessor(second, AbandonmentProof(first, request, ())), PromiseBroken)
+    assert refused(
+        one, messages.PromiseSuccessor(second, ProofOfAbandonedDomainToken(first, request, ())), PromiseBroken
+    )
     mine = released(one, request)
     assert release.CODEC.decode(mine).had_promised
-    assert refused(one, messages.PromiseSuccessor(second, AbandonmentProof(first, request, (mine,))), PromiseBroken)
-    abandonment_proof = AbandonmentProof(first, request, (released(other, request),))
+    assert refused(
+        one, messages.PromiseSuccessor(second, ProofOfAbandonedDomainToken(first, request, (mine,))), PromiseBroken
+    )
+    abandonment_proof = ProofOfAbandonedDomainToken(first, request, (released(other, request),))
     assert isinstance(
         granted(one, messages.PromiseSuccessor(second, abandonment_proof)), messages.InstallPromiseResponse
     )
@@ -401,7 +414,7 @@ def test_an_abandoned_token_is_never_promised_again() -> None:
     abandonment_proofs = []
     for token in (first, second):
         request = abandoned(domain, token)
-        abandonment_proofs.append(AbandonmentProof(token, request, (released(other, request),)))
+        abandonment_proofs.append(ProofOfAbandonedDomainToken(token, request, (released(other, request),)))
     granted(one, messages.PromiseSuccessor(second, abandonment_proofs[0]))
     assert refused(one, messages.PromiseSuccessor(first, abandonment_proofs[1]), Abandoned)
 
@@ -418,9 +431,11 @@ def test_when_all_had_promised_all_must_release() -> None:
         assert released(host, request) in releases
         assert refused(host, messages.Ingest(first, promises), Abandoned)
         assert refused(
-            host, messages.PromiseSuccessor(second, AbandonmentProof(first, request, releases[:1])), PromiseBroken
+            host,
+            messages.PromiseSuccessor(second, ProofOfAbandonedDomainToken(first, request, releases[:1])),
+            PromiseBroken,
         )
-        granted(host, messages.PromiseSuccessor(second, AbandonmentProof(first, request, releases)))
+        granted(host, messages.PromiseSuccessor(second, ProofOfAbandonedDomainToken(first, request, releases)))
         assert refused(host, messages.Ingest(first, promises), PromiseBroken)
     domain.install(second)
 
@@ -437,9 +452,11 @@ def test_a_recovery_member_need_not_release() -> None:
     releases = tuple(released(host, request) for host in active)
     for host in active:
         assert refused(
-            host, messages.PromiseSuccessor(second, AbandonmentProof(first, request, releases[:1])), PromiseBroken
+            host,
+            messages.PromiseSuccessor(second, ProofOfAbandonedDomainToken(first, request, releases[:1])),
+            PromiseBroken,
         )
-        granted(host, messages.PromiseSuccessor(second, AbandonmentProof(first, request, releases)))
+        granted(host, messages.PromiseSuccessor(second, ProofOfAbandonedDomainToken(first, request, releases)))
 
 
 def test_a_lost_member_need_not_release() -> None:
@@ -451,7 +468,7 @@ def test_a_lost_member_need_not_release() -> None:
     request = abandoned(domain, first, lost.member.id)
     releases = tuple(released(host, request) for host in others)
     for host in others:
-        granted(host, messages.PromiseSuccessor(second, AbandonmentProof(first, request, releases)))
+        granted(host, messages.PromiseSuccessor(second, ProofOfAbandonedDomainToken(first, request, releases)))
 
 
 def test_releases_for_another_request_do_not_count() -> None:
@@ -463,7 +480,9 @@ def test_releases_for_another_request_do_not_count() -> None:
     releases = tuple(released(host, abandoned(domain, first)) for host in others)
     request = abandoned(domain, first, lost.member.id)
     assert refused(
-        others[0], messages.PromiseSuccessor(second, AbandonmentProof(first, request, releases)), StateMismatch
+        others[0],
+        messages.PromiseSuccessor(second, ProofOfAbandonedDomainToken(first, request, releases)),
+        StateMismatch,
     )
 
 
@@ -474,7 +493,7 @@ def test_abandoning_one_token_does_not_free_from_another() -> None:
     first, second = rivals(domain)
     _promise(one, first)
     request = abandoned(domain, second)
-    abandonment_proof = AbandonmentProof(first, request, (released(other, request),))
+    abandonment_proof = ProofOfAbandonedDomainToken(first, request, (released(other, request),))
     assert refused(one, messages.PromiseSuccessor(second, abandonment_proof), StateMismatch)
 
 
@@ -486,10 +505,10 @@ def test_a_release_of_a_non_member_does_not_count() -> None:
     request = abandoned(domain, first)
     asked = release.CODEC.decode(released(other, request)).abandonment
     stranger = ModuleHost("stranger", domain, 9).module.identity
-    word = release.sign_abandon_confirmation(
+    word = release.sign_consent_to_abandon_domain_token(
         domain.state.domain, domain.hash, asked, stranger.id, stranger.signing, had_promised=False
     )
-    abandonment_proof = AbandonmentProof(first, request, (release.CODEC.encode(word),))
+    abandonment_proof = ProofOfAbandonedDomainToken(first, request, (release.CODEC.encode(word),))
     assert refused(one, messages.PromiseSuccessor(second, abandonment_proof), StateMismatch)
 
 
@@ -510,7 +529,7 @@ def test_a_released_token_that_was_installed_is_followed() -> None:
     released(two, abandoned(domain, first, three.member.id))
     for statement in (
         b"",
-        two.module.membership.sign_installation_statement(),
+        two.module.membership.confirm_installed_domain_token(),
         stranger_says(domain, domain_token.hash_token(first)),
     ):
         assert refused(one, messages.Ingest(first, promises, statement), Abandoned)
@@ -571,6 +590,8 @@ def test_a_member_that_was_declared_lost_refuses_an_abandoned_token() -> None:
     removal, other = domain.propose(RemoveMember(three.member.id)), domain.propose(AddDomainKey())
     promises = (_promise(one, removal), _promise(two, removal))
     request = abandoned(domain, removal, three.member.id)
-    abandonment_proof = AbandonmentProof(removal, request, tuple(released(host, request) for host in (one, two)))
+    abandonment_proof = ProofOfAbandonedDomainToken(
+        removal, request, tuple(released(host, request) for host in (one, two))
+    )
     granted(three, messages.PromiseSuccessor(other, abandonment_proof))
     assert refused(three, messages.Ingest(removal, promises), Abandoned)

@@ -11,30 +11,30 @@ from keystead.core.domain import change_request, domain_token
 from keystead.core.domain.change_request import (
     APPROVED_REQUEST_CODEC,
     REQUEST_KINDS,
-    AbandonToken,
+    AbandonPendingDomainToken,
     AddDomainKey,
     AddHost,
     AddMember,
     AddOperator,
     ApprovedRequest,
     ChangeParameters,
-    ChangePlacement,
     ChangeRequest,
-    ChangeRules,
     DamagedKey,
     DiscardDamagedKeys,
     DomainChange,
     DropDomainKey,
-    RecordSealingKeyDestruction,
+    MarkSealingKeysDestroyed,
     RecoverDomain,
     ReinstateDomainKey,
     RemoveHost,
     RemoveMember,
     RemoveOperator,
     RenewSealingKey,
+    ReplaceDomainAttributes,
+    ReplaceQuorumRules,
     RetireDomainKey,
 )
-from keystead.core.domain.placement import Placement, PlacementAttributes
+from keystead.core.domain.placement import DomainAttributes, ModuleOrOperatorAttributes
 from keystead.core.domain.quorum import (
     KEY_ROTATION_REQUEST_KINDS,
     KeyRotationQuorumRule,
@@ -79,7 +79,7 @@ class Commanded:
         for name in (*SIGNERS[1:], REMOVED, STRANGER):
             key = OperatorKey.generate(domain.randomness, name)
             domain.keys[name] = key
-            domain.operators[name] = Operator.from_public_key(name, key.public, frozenset({Permission.GOVERN}))
+            domain.operators[name] = Operator.from_public_key(name, key.public_key, frozenset({Permission.GOVERN}))
         for name in (*SIGNERS[1:], REMOVED):
             domain.change(AddOperator(domain.operators[name]))
         domain.change(RemoveOperator(domain.operators[REMOVED].id))
@@ -89,7 +89,7 @@ class Commanded:
         domain.change(RetireDomainKey(self.key(0)))
         self._leave()
         self.newcomer = ModuleHost("newcomer", domain, 11).member
-        self.link = Operator.from_public_key("host-b", domain.keys[STRANGER].public, frozenset({Permission.LINK}))
+        self.link = Operator.from_public_key("host-b", domain.keys[STRANGER].public_key, frozenset({Permission.LINK}))
         self.change_rules()
         self.renewal = domain.offers()[0]
         self.offers = domain.offers(self.key(0))
@@ -117,7 +117,7 @@ class Commanded:
         """Install these rules. The governors before and after the change sign."""
         host = self.domain.hosts[0]
         proposed = host.call(
-            messages.Propose(self.domain.approved(ChangeRules(self.rules(1)), "officer", "ben", "dan"))
+            messages.Propose(self.domain.approved(ReplaceQuorumRules(self.rules(1)), "officer", "ben", "dan"))
         )
         assert isinstance(proposed, messages.DomainTokenResponse)
         self.domain.install(proposed.token)
@@ -153,7 +153,7 @@ class Commanded:
         ]
         approved = APPROVED_REQUEST_CODEC.encode(ApprovedRequest(request, tuple(signatures)))
         change, ask = change_request.CODEC.decode(request).change, messages.Propose(approved)
-        if isinstance(change, AbandonToken):
+        if isinstance(change, AbandonPendingDomainToken):
             ask = messages.ReleaseSuccessor(approved)
         elif isinstance(change, DiscardDamagedKeys):
             ask = messages.DiscardDamage(approved, DAMAGED.key, KeyRecord(b"", {}, {}))
@@ -166,18 +166,20 @@ COMMANDS: dict[RequestKind, Callable[[Commanded], DomainChange]] = {
     RequestKind.REMOVE_MEMBER: lambda one: RemoveMember(one.domain.hosts[1].module.identity.id),
     RequestKind.ADD_OPERATOR: lambda one: AddOperator(one.domain.operators[STRANGER]),
     RequestKind.REMOVE_OPERATOR: lambda one: RemoveOperator(one.domain.operators["carrier"].id),
-    RequestKind.CHANGE_RULES: lambda one: ChangeRules(one.rules(2)),
+    RequestKind.CHANGE_RULES: lambda one: ReplaceQuorumRules(one.rules(2)),
     RequestKind.RETIRE_DOMAIN_KEY: lambda one: RetireDomainKey(one.key(1)),
     RequestKind.DROP_DOMAIN_KEY: lambda one: DropDomainKey(one.key(0), one.offers, ()),
-    RequestKind.ABANDON: lambda _: AbandonToken(domain_token.hash_token(b"a token"), ()),
+    RequestKind.ABANDON: lambda _: AbandonPendingDomainToken(domain_token.hash_token(b"a token"), ()),
     RequestKind.RECOVER: lambda one: RecoverDomain(one.domain.state.members[:2]),
     RequestKind.REINSTATE_DOMAIN_KEY: lambda one: ReinstateDomainKey(one.key(0)),
     RequestKind.RENEW_HOLDER: lambda one: RenewSealingKey(one.renewal),
-    RequestKind.RECORD_DESTRUCTION: lambda one: RecordSealingKeyDestruction(one.attestation),
+    RequestKind.RECORD_DESTRUCTION: lambda one: MarkSealingKeysDestroyed(one.attestation),
     RequestKind.CHANGE_PARAMETERS: lambda _: ChangeParameters(DomainSettings(1)),
     RequestKind.ADD_HOST: lambda one: AddHost(one.newcomer, (one.link,)),
-    RequestKind.CHANGE_PLACEMENT: lambda one: ChangePlacement(
-        Placement(parties=(PlacementAttributes(one.domain.hosts[0].module.identity.id, ("place=frankfurt",)),))
+    RequestKind.CHANGE_PLACEMENT: lambda one: ReplaceDomainAttributes(
+        DomainAttributes(
+            parties=(ModuleOrOperatorAttributes(one.domain.hosts[0].module.identity.id, ("place=frankfurt",)),)
+        )
     ),
     RequestKind.REMOVE_HOST: lambda one: RemoveHost(
         (one.domain.hosts[1].module.identity.id,), (one.domain.operators["carrier"].id,)

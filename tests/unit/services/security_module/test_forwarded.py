@@ -8,7 +8,7 @@ import pytest
 from keystead.core.keys.record import KeyTransaction
 from keystead.core.protocols.module_session import messages
 from keystead.identifiers import KeyId
-from keystead.primitives.labels import Label
+from keystead.primitives.labels import DomainSeparationLabel
 from keystead.primitives.signatures import verify_ed25519
 from keystead.services.security_module.requests import forwarded
 from tests.simulators.modules import FrontEnd, ModuleDomain
@@ -46,7 +46,7 @@ class Forwarding:
         if answer.changes:
             host = self.domain.hosts[0]
             signed = messages.encode_changes_for_signing(host.module.incarnation, after, answer)
-            verify_ed25519(host.member.ed25519, Label.FORWARDED_CHANGES, signed, answer.signature)
+            verify_ed25519(host.member.ed25519, DomainSeparationLabel.FORWARDED_CHANGES, signed, answer.signature)
         return answer.changes, answer.last
 
 
@@ -75,7 +75,7 @@ def test_uses_by_a_service_are_remembered_until_they_are_newer(forwarding: Forwa
 
 def test_one_customer_cannot_fill_the_memory(forwarding: Forwarding, monkeypatch: pytest.MonkeyPatch) -> None:
     """The oldest changes are dropped."""
-    monkeypatch.setattr(forwarded, "MAX_QUEUED_CHANGES", 2)
+    monkeypatch.setattr(forwarded, "MAX_QUEUED_KEY_UPDATES", 2)
     keys = [forwarding.front_end.create() for _ in range(3)]
     forwarding.wait()
     for key in keys:

@@ -25,17 +25,17 @@ from keystead.core.protocols.module_session.messages import (
     ScheduledDeletionResponse,
 )
 from keystead.core.protocols.module_session.rewrapping import (
-    RewrappedKey,
+    KeyRewrapResult,
     WrappedKeyRecord,
     decode_rewrap_response,
     encode_rewrap_request,
 )
-from keystead.core.protocols.module_session.work import NOT_READY_CODE, WorkItemResult
+from keystead.core.protocols.module_session.work import NOT_READY_ERROR_CODE, WorkItemResult
 from keystead.core.tokens.envelope import read_domain_key_id
 from keystead.errors import EndNotDue, FormatError, NotAgreed
 from keystead.identifiers import KeyId
 from keystead.primitives import private_keys
-from keystead.primitives.labels import Label
+from keystead.primitives.labels import DomainSeparationLabel
 from keystead.primitives.secret import ProtectedMemoryArena, get_arena
 from keystead.services.security_module.vault.vault import DomainVault, parse_imported_material
 from tests.simulators.fixed_rsa_keys import private_key
@@ -165,10 +165,12 @@ class Importing:
         assert isinstance(answer, ScheduledDeletionResponse)
         return answer.change
 
-    def rewrap(self) -> RewrappedKey:
+    def rewrap(self) -> KeyRewrapResult:
         """Rewrap the key at the first module, and store it."""
         peer = self.domain.hosts[0].peer()
-        assert isinstance(peer.attach(self.domain.session("carrier"), self.domain.randomness.token(16)), AttachResponse)
+        assert isinstance(
+            peer.attach(self.domain.session("carrier"), self.domain.randomness.generate_bytes(16)), AttachResponse
+        )
         answer = peer.exchange(
             peer.connection.seal(encode_rewrap_request((WrappedKeyRecord(self.record.head, self.record.tokens),)))
         )
@@ -207,7 +209,7 @@ def test_a_ciphertext_from_elsewhere_decrypts(importing: Importing) -> None:
     """The key's owner can encrypt as ``spec/sealing.md`` describes."""
     importing.put(FIRST)
     header, nonce = b64decode(importing.encrypt())[:22], bytes(16)
-    bound = Label.CUSTOMER_CIPHERTEXT.value + b"\0" + nonce + (512).to_bytes(2, "big") + b"\1"
+    bound = DomainSeparationLabel.CUSTOMER_CIPHERTEXT.value + b"\0" + nonce + (512).to_bytes(2, "big") + b"\1"
     derived = hmac.digest(FIRST, bound, "sha512")
     sealed = AESGCM(derived[:32]).encrypt(bytes(12), b64decode(PLAIN), header) + derived[32:]
     assert importing.decrypts(b64encode(header + nonce + sealed).decode())
@@ -440,7 +442,7 @@ def test_metadata_keeps_the_form_that_earlier_versions_read(importing: Importing
     assert pending is not None
     delete = {"KeyMaterialId": pending.material_id.hex()}
     importing.vault.permitted_level = PermittedFormatLevel()
-    assert importing.single("DeleteImportedKeyMaterial", delete).code == NOT_READY_CODE
+    assert importing.single("DeleteImportedKeyMaterial", delete).code == NOT_READY_ERROR_CODE
     importing.vault.permitted_level.raise_to(1)
     refused = importing.single("DeleteImportedKeyMaterial", delete)
     assert refused.code == "UnsupportedOperationException"

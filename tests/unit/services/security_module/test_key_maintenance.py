@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from keystead.core.domain.change_request import AddDomainKey
 from keystead.core.keys.metadata import LAST_USED_RESOLUTION_MS, KeyMetadata, decode_metadata
 from keystead.core.keys.record import ALIASES_ATTACHMENT, KeyRecord, KeyTransaction
-from keystead.core.keys.scheduled_deletion import EXPIRY_CONFIRMATION_CODEC
+from keystead.core.keys.scheduled_deletion import DUE_DATE_CONFIRMATION_CODEC
 from keystead.core.protocols.aws_json.extension import PUT_SHREDDING_RULE_OPERATION
 from keystead.core.protocols.module_session.messages import (
     AttestDue,
@@ -137,10 +137,10 @@ def test_a_statement_is_valid_for_one_state_of_a_key(due: Scheduled) -> None:
     assert due.refuses(SignatureError, statement[:-1] + bytes((statement[-1] ^ 1,)))
     assert due.refuses(RecordError, statement, attachments={})
     assert due.refuses(RecordError, statement, head=due.record.head[:-1])
-    given = EXPIRY_CONFIRMATION_CODEC.decode(statement)
+    given = DUE_DATE_CONFIRMATION_CODEC.decode(statement)
     for other in (replace(given, head=bytes(32)), replace(given, member=bytes(16)), replace(given, domain=bytes(32))):
-        assert due.refuses(NotAgreed, EXPIRY_CONFIRMATION_CODEC.encode(other))
-    assert due.refuses(SignatureError, EXPIRY_CONFIRMATION_CODEC.encode(replace(given, due=given.due - 1)))
+        assert due.refuses(NotAgreed, DUE_DATE_CONFIRMATION_CODEC.encode(other))
+    assert due.refuses(SignatureError, DUE_DATE_CONFIRMATION_CODEC.encode(replace(given, due=given.due - 1)))
 
 
 def test_two_members_end_a_key_by_its_rule() -> None:

@@ -5,15 +5,17 @@ import json
 import pytest
 from msgspec.structs import replace
 
-from keystead.core.format_level import NONCE_RANDOM_BYTES, build_nonce_with_level
-from keystead.core.protocols.module_session.work import UNCONFIRMED_MATERIAL_CODE
+from keystead.core.format_level import CLIENT_NONCE_RANDOM_PART_BYTES, build_nonce_advertising_formats
+from keystead.core.protocols.module_session.work import UNCONFIRMED_MATERIAL_ERROR_CODE
 from keystead.services.security_module.requests import new_material
 from tests.simulators.modules import FrontEnd, ModuleDomain
 
 
 def connect_current_front_end(domain, host=0):
     front_end = FrontEnd(domain, host)
-    front_end.peer = front_end.connect(host, build_nonce_with_level(domain.randomness.token(NONCE_RANDOM_BYTES)))
+    front_end.peer = front_end.connect(
+        host, build_nonce_advertising_formats(domain.randomness.generate_bytes(CLIENT_NONCE_RANDOM_PART_BYTES))
+    )
     return front_end
 
 
@@ -43,7 +45,7 @@ def test_a_new_key_encrypts_only_after_its_confirmation(front_end):
     key = front_end.create()
     audit_files = front_end.domain.hosts[0].log.files
     audit_bytes = sum(map(len, audit_files.values()))
-    assert try_encrypt(front_end, key) == UNCONFIRMED_MATERIAL_CODE
+    assert try_encrypt(front_end, key) == UNCONFIRMED_MATERIAL_ERROR_CODE
     assert sum(map(len, audit_files.values())) == audit_bytes
     front_end.show(front_end.records[key].head)
     assert try_encrypt(front_end, key) == ""
@@ -54,9 +56,9 @@ def test_a_confirmed_rotation_does_not_confirm_another_one_with_the_same_version
     key = create_confirmed_key(front_end)
     original = front_end.records[key]
     discarded, stored = rotate(front_end, key, original), rotate(front_end, key, original)
-    assert try_encrypt(front_end, key, stored) == UNCONFIRMED_MATERIAL_CODE
+    assert try_encrypt(front_end, key, stored) == UNCONFIRMED_MATERIAL_ERROR_CODE
     front_end.show(stored.head)
-    assert try_encrypt(front_end, key, discarded) == UNCONFIRMED_MATERIAL_CODE
+    assert try_encrypt(front_end, key, discarded) == UNCONFIRMED_MATERIAL_ERROR_CODE
     assert try_encrypt(front_end, key, stored) == ""
 
 
@@ -64,7 +66,7 @@ def test_a_module_that_missed_the_confirmation_still_decrypts(front_end):
     key = create_confirmed_key(front_end)
     ciphertext = front_end.answer("Encrypt", {"KeyId": key, "Plaintext": "eA=="}, front_end.records[key])
     other, record = connect_current_front_end(front_end.domain, 1), front_end.records[key]
-    assert try_encrypt(other, key, record) == UNCONFIRMED_MATERIAL_CODE
+    assert try_encrypt(other, key, record) == UNCONFIRMED_MATERIAL_ERROR_CODE
     assert other.answer("Decrypt", {"CiphertextBlob": ciphertext["CiphertextBlob"]}, record)["Plaintext"] == "eA=="
 
 
@@ -77,21 +79,23 @@ def test_old_material_needs_no_confirmation(front_end):
 
 def test_a_front_end_of_an_earlier_version_is_not_asked_for_a_confirmation(front_end):
     key = front_end.create()
-    front_end.peer = front_end.connect(0, build_nonce_with_level(bytes(NONCE_RANDOM_BYTES))[:-1] + bytes([3]))
+    front_end.peer = front_end.connect(
+        0, build_nonce_advertising_formats(bytes(CLIENT_NONCE_RANDOM_PART_BYTES))[:-1] + bytes([3])
+    )
     assert try_encrypt(front_end, key) == ""
 
 
 def test_the_oldest_confirmation_is_evicted(front_end, monkeypatch):
     monkeypatch.setattr(new_material, "MAX_CONFIRMED_KEYS", 2)
     keys = [create_confirmed_key(front_end) for _ in range(3)]
-    assert [try_encrypt(front_end, key) for key in keys] == [UNCONFIRMED_MATERIAL_CODE, "", ""]
+    assert [try_encrypt(front_end, key) for key in keys] == [UNCONFIRMED_MATERIAL_ERROR_CODE, "", ""]
 
 
 def test_a_new_public_key_is_returned_only_after_its_confirmation(front_end):
     """Clients encrypt to it without asking the service again."""
     key = front_end.create(KeySpec="ECC_NIST_P256", KeyUsage="KEY_AGREEMENT")
     record, body = replace(front_end.records[key], tokens={}), json.dumps({"KeyId": key}).encode()
-    assert front_end.single("GetPublicKey", body, record).code == UNCONFIRMED_MATERIAL_CODE
+    assert front_end.single("GetPublicKey", body, record).code == UNCONFIRMED_MATERIAL_ERROR_CODE
     assert front_end.single("DescribeKey", body, record).code == ""
     front_end.show(record.head)
     assert front_end.single("GetPublicKey", body, record).code == ""

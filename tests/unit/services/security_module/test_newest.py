@@ -7,12 +7,12 @@ from msgspec.structs import replace
 
 from keystead.core.keys.record import KeyRecord
 from keystead.core.protocols.module_session import messages
-from keystead.core.protocols.module_session.work import OUTDATED_RECORDS_CODE
+from keystead.core.protocols.module_session.work import OUTDATED_RECORDS_ERROR_CODE
 from keystead.errors import ServiceError
 from keystead.identifiers import KeyId
 from keystead.services.security_module.requests import records as newest
 from keystead.services.security_module.requests.records import (
-    ROLLBACK_GRACE_MS,
+    OUTDATED_RECORD_GRACE_PERIOD_MS,
     UNCOMMITTED_CHANGE_WINDOW_MS,
     RollbackGuard,
 )
@@ -56,7 +56,7 @@ def test_a_recently_replaced_record_is_requested_again() -> None:
     owner = Owner()
     owner.front_end.show(owner.record.head)
     size = sum(map(len, owner.domain.hosts[0].log.files.values()))
-    assert owner.encrypted(owner.enabled) == OUTDATED_RECORDS_CODE
+    assert owner.encrypted(owner.enabled) == OUTDATED_RECORDS_ERROR_CODE
     assert sum(map(len, owner.domain.hosts[0].log.files.values())) == size
     assert owner.altered() == 0
 
@@ -67,7 +67,7 @@ def test_a_record_that_was_replaced_long_ago_raises_an_alarm() -> None:
     owner.front_end.show(owner.record.head)
     for _ in range(2):
         assert owner.encrypted(owner.record) == "DisabledException"
-        owner.domain.clock.time += ROLLBACK_GRACE_MS // 2 + 1
+        owner.domain.clock.time += OUTDATED_RECORD_GRACE_PERIOD_MS // 2 + 1
     assert owner.encrypted(owner.enabled) == INTERNAL
     assert owner.altered() == 1
 
@@ -76,7 +76,7 @@ def test_a_change_that_was_never_committed_does_not_block_the_stored_record() ->
     """A primary that is cut off shows a change whose commit timed out, and the next primary does not have it."""
     owner = Owner()
     assert owner.encrypted(owner.record) == "DisabledException"
-    owner.domain.clock.time += 2 * ROLLBACK_GRACE_MS
+    owner.domain.clock.time += 2 * OUTDATED_RECORD_GRACE_PERIOD_MS
     assert owner.encrypted(owner.enabled) == ""
     assert owner.altered() == 0
 
@@ -88,7 +88,7 @@ def test_a_record_that_is_still_stored_long_after_its_change_counts_without_an_a
     owner.domain.clock.time += 2 * UNCOMMITTED_CHANGE_WINDOW_MS
     owner.front_end = FrontEnd(owner.domain)
     assert owner.encrypted(disabled) == "DisabledException"
-    assert owner.encrypted(owner.enabled) == OUTDATED_RECORDS_CODE
+    assert owner.encrypted(owner.enabled) == OUTDATED_RECORDS_ERROR_CODE
 
 
 def test_a_page_lists_keys_that_changed_since_it_was_read() -> None:
@@ -101,9 +101,9 @@ def test_a_page_lists_keys_that_changed_since_it_was_read() -> None:
         owner.front_end.item("ListKeys", b"{}", *page), owner.front_end.item("Encrypt", owner.body, owner.enabled)
     )
     assert [one["KeyId"] for one in json.loads(bytes(listing.body))["Keys"]] == keys
-    assert encryption.code == OUTDATED_RECORDS_CODE
+    assert encryption.code == OUTDATED_RECORDS_ERROR_CODE
     described = owner.front_end.single("DescribeKey", json.dumps({"KeyId": owner.key}).encode(), owner.enabled)
-    assert described.code == OUTDATED_RECORDS_CODE
+    assert described.code == OUTDATED_RECORDS_ERROR_CODE
 
 
 def test_modules_remember_records_that_they_have_seen() -> None:
@@ -112,7 +112,7 @@ def test_modules_remember_records_that_they_have_seen() -> None:
     assert owner.encrypted(owner.enabled, host=1) == ""
     FrontEnd(owner.domain, 1).show(owner.record.head, owner.enabled.head, b"no head")
     assert owner.altered(host=1) == 0
-    assert owner.encrypted(owner.enabled, host=1) == OUTDATED_RECORDS_CODE
+    assert owner.encrypted(owner.enabled, host=1) == OUTDATED_RECORDS_ERROR_CODE
 
 
 def test_an_outdated_key_is_not_rotated() -> None:
@@ -160,10 +160,10 @@ def test_a_sweep_does_not_evict_keys_in_use(monkeypatch: pytest.MonkeyPatch) -> 
     host = owner.domain.hosts[0]
     other = owner.front_end.create()
     owner.front_end.show(owner.record.head)
-    owner.domain.clock.time += ROLLBACK_GRACE_MS // 2
+    owner.domain.clock.time += OUTDATED_RECORD_GRACE_PERIOD_MS // 2
     for request in (messages.AttestDue, messages.RotateDue):
         host.call(request((owner.front_end.records[other].head,)))
-    assert owner.encrypted(owner.enabled) == OUTDATED_RECORDS_CODE
+    assert owner.encrypted(owner.enabled) == OUTDATED_RECORDS_ERROR_CODE
 
 
 def _attested(host: ModuleHost, record: KeyRecord) -> tuple[bytes, ...]:
@@ -179,5 +179,5 @@ def test_the_least_recently_seen_key_is_evicted(monkeypatch: pytest.MonkeyPatch)
     for key in ("used", "unused", "used", "new"):
         known.check(replace(METADATA, key_id=KeyId(key), generation=2), 0, is_committed=True)
     known.check(replace(METADATA, key_id=KeyId("unused"), generation=1), 0, is_committed=True)
-    with pytest.raises(ServiceError, match=OUTDATED_RECORDS_CODE):
+    with pytest.raises(ServiceError, match=OUTDATED_RECORDS_ERROR_CODE):
         known.check(replace(METADATA, key_id=KeyId("new"), generation=1), 0)

@@ -19,15 +19,15 @@ from keystead.core.protocols.module_session.messages import ReadAlarm, TamperAla
 from keystead.core.protocols.module_session.work import WorkItem, WorkItemResult
 from keystead.core.protocols.proof import (
     PROOF_LIFETIME_MS,
-    decode_shared_claims,
-    encode_shared_claims,
-    get_encoded_shared_claims,
+    decode_caller_claims,
+    encode_caller_claims,
+    get_encoded_caller_claims,
 )
 from keystead.errors import DeviceUnavailable, FormatError, KeysteadError
 from keystead.identifiers import KeyId, key_arn
 from keystead.primitives.digest import sha256
 from keystead.primitives.private_keys import PrivateKey
-from keystead.primitives.sealing import PreparedKey, prepare_key
+from keystead.primitives.sealing import PreparedKey, prepare_key_for_derivation
 from keystead.services.security_module.membership import domain_keys
 from keystead.services.security_module.requests import stages
 from keystead.services.security_module.vault import vault
@@ -232,8 +232,8 @@ def _strange_principal(service: Service) -> WorkItem:
 def _without_account_policies(service: Service) -> WorkItem:
     policy = '{"Statement": {"Effect": "Deny", "Action": "*", "Resource": "*"}}'
     item = service.front_end.item("Encrypt", service.body, service.record, account_policies=(policy,))
-    standing = get_encoded_shared_claims(item.proof)
-    unlimited = encode_shared_claims(msgspec.structs.replace(decode_shared_claims(standing), account_policies=()))
+    standing = get_encoded_caller_claims(item.proof)
+    unlimited = encode_caller_claims(msgspec.structs.replace(decode_caller_claims(standing), account_policies=()))
     return msgspec.structs.replace(item, proof=item.proof.replace(standing, unlimited))
 
 
@@ -455,10 +455,10 @@ def test_a_symmetric_key_is_prepared_once_per_frame(service: Service, monkeypatc
 
     def counted(key: Buffer) -> PreparedKey:
         made.append(len(key))
-        return prepare_key(key)
+        return prepare_key_for_derivation(key)
 
     for part in (domain_keys, vault):
-        monkeypatch.setattr(part, "prepare_key", counted)
+        monkeypatch.setattr(part, "prepare_key_for_derivation", counted)
     for frame in (1, 2):
         items = [service.front_end.item("Encrypt", service.body, service.record) for _ in range(3)]
         outcomes = service.front_end.submit(*items, _no_token(service))

@@ -51,9 +51,9 @@ def test_a_receipt_waits_until_every_escrow_confirmed() -> None:
     domain = MemorySlotDomain()
     story = ShreddedKey(domain).rotate()
     slot = domain.at(0).slot
-    slot.set_escrowed_revision("module-2")  # as one that does not answer: it may have what it was given before
+    slot.record_revision_held_by_peer("module-2")  # as one that does not answer: it may have what it was given before
     assert isinstance(story.request_receipt(), NotShredded)
-    slot.set_escrowed_revision("module-2", slot.revision)
+    slot.record_revision_held_by_peer("module-2", slot.revision)
     body = receipts.verify_receipt(story.receipt(), story.states())
     assert [(one.slot.name, one.fate.name) for one in body.holders] == [("MEMORY", "RENEWED")] * 2
 

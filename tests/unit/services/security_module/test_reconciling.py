@@ -6,7 +6,12 @@ from msgspec.structs import replace
 
 from keystead.core.keys.metadata import BackingKey, decode_metadata, encode_metadata
 from keystead.core.protocols.aws_json.shapes import OriginType
-from keystead.core.protocols.key_store_requests import BINDING_STATUSES_CODEC, BindingStatus, KeyBinding, verify_request
+from keystead.core.protocols.key_store_requests import (
+    KMS_KEY_STATUSES_CODEC,
+    BackingKeyMapping,
+    KmsKeyStatus,
+    verify_request,
+)
 from keystead.core.protocols.module_session.messages import KeyStoreKeyStatesResponse, ReportBoundKeys
 from keystead.core.protocols.signed import get_active_member_keys
 from tests.simulators.modules import FrontEnd, ModuleDomain
@@ -22,20 +27,20 @@ class Tied:
         self.front_end = FrontEnd(self.domain)
         self.vault = self.domain.hosts[0].module.vault
 
-    def key(self, place: BackingKey | None = PLACE, *, shredded: int = 0) -> tuple[KeyBinding, bytes]:
+    def key(self, place: BackingKey | None = PLACE, *, shredded: int = 0) -> tuple[BackingKeyMapping, bytes]:
         """Return what the key store service knows of a new key, and the sealed head, which may say something else."""
         metadata = decode_metadata(self.vault.open_metadata(self.front_end.records[self.front_end.create()].head))
         origin: OriginType = "AWS_KMS" if place is None else "EXTERNAL_KEY_STORE"
         changed = encode_metadata(replace(metadata, store=place, origin=origin, shredded=shredded))
-        return KeyBinding(metadata.arn, PLACE.store, PLACE.key), self.vault.seal_metadata(changed).head
+        return BackingKeyMapping(metadata.arn, PLACE.store, PLACE.key), self.vault.seal_metadata(changed).head
 
-    def told(self, *keys: tuple[KeyBinding, bytes]) -> tuple[BindingStatus, ...]:
+    def told(self, *keys: tuple[BackingKeyMapping, bytes]) -> tuple[KmsKeyStatus, ...]:
         """Return what the module tells, in an order that the key store service takes."""
         answer = self.domain.hosts[0].call(ReportBoundKeys(keys))
         assert isinstance(answer, KeyStoreKeyStatesResponse)
         request = verify_request(answer.request, get_active_member_keys(self.domain.state), self.domain.clock.now())
         assert request.task == "reconcile"
-        return BINDING_STATUSES_CODEC.decode(request.content)
+        return KMS_KEY_STATUSES_CODEC.decode(request.content)
 
 
 def test_it_tells_what_the_heads_say() -> None:
@@ -43,9 +48,9 @@ def test_it_tells_what_the_heads_say() -> None:
     tied = Tied()
     living, ended, missing = tied.key(), tied.key(shredded=1), (tied.key()[0], b"")
     assert tied.told(living, ended, missing) == (
-        BindingStatus(living[0], "living"),
-        BindingStatus(ended[0], "ended"),
-        BindingStatus(missing[0], "missing"),
+        KmsKeyStatus(living[0], "living"),
+        KmsKeyStatus(ended[0], "ended"),
+        KmsKeyStatus(missing[0], "missing"),
     )
 
 

@@ -62,7 +62,7 @@ def test_with_slots_in_memory_no_disk_image_recovers_the_key() -> None:
     assert attacker.decrypts(life.ciphertexts[life.closed]) is None
     assert life.old not in attacker.domain_keys
     assert life.status() == "SHRED_COMPLETE"
-    assert {holder.slot for holder in life.domain.state.list_sealing_keys_for_domain_key(life.old)} == {
+    assert {holder.slot for holder in life.domain.state.list_recipients_of_domain_key(life.old)} == {
         RootSecretStorageKind.MEMORY
     }
     attacker.keys |= kept_before.keys

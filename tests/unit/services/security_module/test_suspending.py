@@ -10,7 +10,7 @@ import pytest
 from keystead.core.domain.change_request import AddDomainKey
 from keystead.core.keys import receipt as receipts
 from keystead.core.keys.metadata import KeyMetadata, Suspension, decode_metadata, encode_metadata
-from keystead.core.keys.next_state import build_token_digest_fields
+from keystead.core.keys.next_state import update_digests_of_wrapped_material
 from keystead.core.keys.record import KeyRecord, KeyTokenChange, apply_key_change
 from keystead.core.protocols.aws_json.extension import (
     DESCRIBE_SUSPENSION_OPERATION,
@@ -102,7 +102,7 @@ class SuspendingLife(CopiedDomain):
             binding = key_token.build_key_token_associated_data(
                 metadata.account, metadata.region, metadata.key_id, version, metadata.usage
             )
-            with domain_keys.open(SealedContentType.SUSPENDED_KEY_TOKEN, token, binding) as content:
+            with domain_keys.decrypt_sealed_object(SealedContentType.SUSPENDED_KEY_TOKEN, token, binding) as content:
                 found[version] = bytes(content.view)
         return found
 
@@ -110,7 +110,7 @@ class SuspendingLife(CopiedDomain):
         """Return a record whose metadata record names these tokens, which no module would write."""
         vault = self.domain.hosts[0].module.vault
         metadata = decode_metadata(vault.open_metadata(record.head))
-        named = build_token_digest_fields(
+        named = update_digests_of_wrapped_material(
             metadata,
             tuple([KeyTokenChange(version, vault.newest_domain_key, token) for version, token in tokens.items()]),
         )

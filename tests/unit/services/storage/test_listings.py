@@ -12,7 +12,7 @@ from keystead.core.objects.requests import parse_s3_request
 from keystead.errors import ServiceError
 from keystead.services.storage.data_key_provider import ReceivedRequest
 from keystead.services.storage.listings import ListingHandler
-from keystead.services.storage.store_products import StoreProduct
+from keystead.services.storage.store_products import ObjectStoreSoftware
 
 
 class Customers:
@@ -35,7 +35,7 @@ def test_the_size_of_a_page_is_a_number_to_policies_too(most):
 class Store:
     """An object store with the habits of SeaweedFS: it lists uploads by their ids, two at a time."""
 
-    product = StoreProduct.SEAWEEDFS
+    product = ObjectStoreSoftware.SEAWEEDFS
 
     def __init__(self, *entries):
         self.entries = entries
@@ -102,7 +102,7 @@ def test_versions_are_listed_newest_first():
 class StoreOfVersions:
     """Compares names exactly, and writes U+FFFD for a bell."""
 
-    product = StoreProduct.SEAWEEDFS
+    product = ObjectStoreSoftware.SEAWEEDFS
 
     def __init__(self, *names):
         self.names, self.requests = names, 0

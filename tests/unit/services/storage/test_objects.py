@@ -7,7 +7,7 @@ from types import SimpleNamespace
 import pytest
 from msgspec.structs import replace
 
-from keystead.core.objects.amendments import METADATA_UPDATES_FORMAT_LEVEL, decode_metadata_update
+from keystead.core.objects.amendments import MIN_FORMAT_LEVEL_FOR_METADATA_UPDATES, decode_metadata_update
 from keystead.core.objects.data_keys import (
     DATA_KEY_TAG,
     ENVELOPE_HEADER,
@@ -35,13 +35,13 @@ class Installation:
         self.first, self.second = self.keys.make(1), self.keys.make(2)
         self.owner = PermissiveAuthorizer(self.first)
 
-    async def call(self, method, path, headers=None, body=b"", level=METADATA_UPDATES_FORMAT_LEVEL):
+    async def call(self, method, path, headers=None, body=b"", level=MIN_FORMAT_LEVEL_FOR_METADATA_UPDATES):
         """Send a request to a service that has just started."""
         clock = SimClock(asyncio.get_running_loop())
         service = make_storage_service(self.store, self.keys, self.owner, clock, self.randomness, level)
         return await send_s3_request(service, method, path, headers, body)
 
-    async def read(self, path="/bucket/old", level=METADATA_UPDATES_FORMAT_LEVEL):
+    async def read(self, path="/bucket/old", level=MIN_FORMAT_LEVEL_FOR_METADATA_UPDATES):
         """Return content, key and tags of an object."""
         got = await self.call("GET", path, level=level)
         tags = await self.call("GET", f"{path}?tagging", level=level)
@@ -123,7 +123,10 @@ def test_a_data_key_in_a_tag_still_counts():
         entry = one.store.entries["bucket/old"]
         one.store.entries["bucket/old"] = replace(entry, tags={"a": "b", DATA_KEY_TAG: newer.encode()})
         del one.keys.versions[one.first]
-        for level, tag in ((METADATA_UPDATES_FORMAT_LEVEL - 1, "c"), (METADATA_UPDATES_FORMAT_LEVEL, "d")):
+        for level, tag in (
+            (MIN_FORMAT_LEVEL_FOR_METADATA_UPDATES - 1, "c"),
+            (MIN_FORMAT_LEVEL_FOR_METADATA_UPDATES, "d"),
+        ):
             assert (await one.read(level=level))[:2] == (CONTENT, one.second)
             assert (
                 await one.call("PUT", "/bucket/old?tagging", {}, render_tagging_document({"a": tag}), level)
@@ -162,7 +165,7 @@ def test_data_keys_are_encrypted_again_once_the_upgrade_is_finished():
     """Processes of the version before would look for the new one in a tag."""
 
     async def scenario(one):
-        refused = await one.call("POST", "/bucket/old?rewrap", level=METADATA_UPDATES_FORMAT_LEVEL - 1)
+        refused = await one.call("POST", "/bucket/old?rewrap", level=MIN_FORMAT_LEVEL_FOR_METADATA_UPDATES - 1)
         assert (refused.status, b"keystead upgrade finish" in refused.content) == (400, True)
 
     within(scenario)
@@ -236,7 +239,11 @@ def test_objects_of_earlier_versions_are_read_and_described():
 
     async def scenario(one):
         await one.call(
-            "PUT", "/bucket/earlier", {"content-type": "text/x"}, CONTENT, level=METADATA_UPDATES_FORMAT_LEVEL - 1
+            "PUT",
+            "/bucket/earlier",
+            {"content-type": "text/x"},
+            CONTENT,
+            level=MIN_FORMAT_LEVEL_FOR_METADATA_UPDATES - 1,
         )
         replacing = {COPY: "bucket/earlier", "x-amz-metadata-directive": "REPLACE", "content-type": "text/y"}
         for path in ("/bucket/earlier", "/bucket/copied"):

@@ -84,7 +84,7 @@ class Installation:
     @property
     def keys(self):
         """The present keys of buckets."""
-        return self.host.credentials.store_without_identities.bucket_keys
+        return self.host.credentials.contents_without_identities.bucket_keys
 
     def bucket(self, name):
         """Return the record of a bucket."""

@@ -11,7 +11,7 @@ from keystead.core.objects.documents import encode_document
 from keystead.core.objects.lifecycle import TagFilter, find_expiration_rule_ids, find_tag_filters
 from keystead.errors import ServiceError
 from keystead.services.storage.null_versions import ObjectVersions
-from keystead.services.storage.store_products import StoreProduct, detect_object_store_product
+from keystead.services.storage.store_products import ObjectStoreSoftware, detect_object_store_product
 from keystead.services.storage.versions import StoredVersion
 from tests.simulators.object_store import SimObjectStore, StoreResponse
 from tests.unit.services.storage.test_objects import within
@@ -29,10 +29,10 @@ def at(second):
 @pytest.mark.parametrize(
     ("headers", "product"),
     [
-        ({"Server": "SeaweedFS 8000GB 4.48"}, StoreProduct.SEAWEEDFS),
-        ({"x-amz-request-id": "tx00000e7a9d7b5e07dfab9-006b2f3c75-100d-default"}, StoreProduct.CEPH),
-        ({"x-amz-request-id": "tx00000e7a9d7b5e07dfab9-006b2f3c75"}, StoreProduct.OTHER),
-        ({"Server": "AmazonS3", "x-amz-request-id": "0A49CE4060975EAC"}, StoreProduct.OTHER),
+        ({"Server": "SeaweedFS 8000GB 4.48"}, ObjectStoreSoftware.SEAWEEDFS),
+        ({"x-amz-request-id": "tx00000e7a9d7b5e07dfab9-006b2f3c75-100d-default"}, ObjectStoreSoftware.CEPH),
+        ({"x-amz-request-id": "tx00000e7a9d7b5e07dfab9-006b2f3c75"}, ObjectStoreSoftware.OTHER),
+        ({"Server": "AmazonS3", "x-amz-request-id": "0A49CE4060975EAC"}, ObjectStoreSoftware.OTHER),
     ],
 )
 def test_a_store_is_recognized_by_its_response(headers, product):
@@ -151,7 +151,7 @@ def test_a_ranged_read_is_retried_after_a_server_error_only_if_the_object_was_re
 class CephDuringDeletion(SimObjectStore):
     """Serves what Ceph leaves of a version null halfway through its deletion, to the first readers."""
 
-    product = StoreProduct.CEPH
+    product = ObjectStoreSoftware.CEPH
     remaining_reads = 2
 
     def _read(self, method, name, headers):
@@ -216,7 +216,7 @@ def test_a_change_of_tags_is_undone_if_a_conflicting_rule_arrives_meanwhile():
 class SlowStore(SimObjectStore):
     """Delays the first write or deletion until ``resume`` is set, either before or after its body has arrived."""
 
-    product = StoreProduct.SEAWEEDFS
+    product = ObjectStoreSoftware.SEAWEEDFS
 
     def __init__(self, entries, versioning="Enabled", *, pauses_before_body=False):
         super().__init__(Random(1))
@@ -307,7 +307,7 @@ def test_overlapping_writes_that_seaweedfs_orders_correctly_are_left_to_it(versi
 def test_a_write_and_a_deletion_take_turns_on_ceph(first_method, second_method):
     async def scenario(installation):
         installation.store = store = SlowStore(installation.store.entries, "Suspended")
-        store.product = StoreProduct.CEPH
+        store.product = ObjectStoreSoftware.CEPH
         first = await start_paused(installation, build_write(installation, first_method, is_conditional=False))
         second = asyncio.create_task(build_write(installation, second_method, is_conditional=False))
         await asyncio.wait([second], timeout=10)  # virtual time
@@ -322,7 +322,7 @@ def test_a_write_and_a_deletion_take_turns_on_ceph(first_method, second_method):
 def test_a_slow_upload_does_not_delay_a_deletion_on_ceph():
     async def scenario(installation):
         installation.store = store = SlowStore(installation.store.entries, "Suspended", pauses_before_body=True)
-        store.product = StoreProduct.CEPH
+        store.product = ObjectStoreSoftware.CEPH
         upload = await start_paused(installation, build_write(installation, "PUT", is_conditional=False))
         assert (await build_write(installation, "DELETE", is_conditional=False)).status == 204
         store.resume.set()

@@ -13,7 +13,7 @@ from keystead.errors import ServiceError
 from keystead.identifiers import AccountId, KeyId, Region
 from keystead.primitives.secret import Secret
 from keystead.services.storage.data_key_provider import DataKey, ReceivedRequest
-from keystead.services.storage.store_products import StoreProduct
+from keystead.services.storage.store_products import ObjectStoreSoftware
 from keystead.services.storage.uploads import MultipartUploadHandler, parse_listed_parts
 from tests.simulators.simulated_host import SettableClock
 
@@ -24,7 +24,7 @@ DATA_KEY = StoredDataKey(1, True, Region("us-east-1"), AccountId("1" * 12), BLOB
 class Store:
     """An object store that answers every request to end an upload as if there were one."""
 
-    product = StoreProduct.OTHER
+    product = ObjectStoreSoftware.OTHER
     clock = SettableClock()
 
     def __init__(self):

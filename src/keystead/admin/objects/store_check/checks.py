@@ -20,7 +20,7 @@ from keystead.core.objects.layout import MIN_PART_BYTES
 from keystead.core.objects.locks import is_locked
 from keystead.errors import ServiceError
 from keystead.host.system import HostClock
-from keystead.services.storage.store_products import StoreProduct
+from keystead.services.storage.store_products import ObjectStoreSoftware
 
 _CONCURRENT_WRITER_COUNT: Final = 8
 _CONCURRENT_WRITE_ROUND_COUNT: Final = 4
@@ -59,7 +59,7 @@ class StoreCheck(msgspec.Struct, frozen=True):
     feature: S3Feature
     behaviour: str
     run: Callable[[ScratchBucket], Awaitable[None]]
-    handled_for: StoreProduct | None = None
+    handled_for: ObjectStoreSoftware | None = None
     """A store product known to fail this check. The storage service works around its fault or rejects the request."""
 
 
@@ -220,7 +220,12 @@ async def _check_versions(bucket: ScratchBucket) -> None:
     first, second = await bucket.put("key", b"first"), await bucket.put("key", b"second")
     marker = await bucket.request("DELETE", "key")
     fail_check_unless(await bucket.read("key") is None, "a delete marker did not hide the object")
-    queries = [marker.version_query, second.version_query, first.version_query, "versionId=null"]
+    queries = [
+        marker.version_id_query_string,
+        second.version_id_query_string,
+        first.version_id_query_string,
+        "versionId=null",
+    ]
     fail_check_unless(
         {query for _, query in await bucket.list_versions()} == set(queries), "the listing has other versions"
     )
@@ -231,7 +236,7 @@ async def _check_versions(bucket: ScratchBucket) -> None:
         )
 
 
-async def _check_versioned_conditions(bucket: ScratchBucket) -> None:
+async def _check_conditional_put_with_versioning(bucket: ScratchBucket) -> None:
     await bucket.set_versioning("Enabled")
     await _check_conditional_put(bucket)
 
@@ -246,7 +251,7 @@ async def _check_null_delete_marker(bucket: ScratchBucket) -> None:
     fail_check_unless(
         await bucket.read("marked") == b"second", "the delete marker hides an object that was written after it"
     )
-    for query in (second.version_query, "versionId=null"):
+    for query in (second.version_id_query_string, "versionId=null"):
         await bucket.request("DELETE", "marked", query)
     fail_check_unless(await bucket.read("marked") == b"first", "the delete marker cannot be deleted")
 
@@ -257,7 +262,7 @@ async def _check_null_version(bucket: ScratchBucket) -> None:
         await bucket.put("ordered", content)
         fail_check_unless(await bucket.read("ordered") == content, "the newest version is not the current one")
     await bucket.set_versioning("Enabled")
-    await bucket.request("DELETE", "ordered", (await bucket.put("ordered", b"third")).version_query)
+    await bucket.request("DELETE", "ordered", (await bucket.put("ordered", b"third")).version_id_query_string)
     fail_check_unless(
         await bucket.read("ordered") == b"null", "an older version became current instead of the version null"
     )
@@ -271,26 +276,26 @@ async def _expect_locked(bucket: ScratchBucket, key: str, version_query: str) ->
 
 
 async def _check_legal_hold(bucket: ScratchBucket) -> None:
-    version_query = (await bucket.put("held", b"content")).version_query
+    version_query = (await bucket.put("held", b"content")).version_id_query_string
     await bucket.set_legal_hold("held", version_query, "ON")
     await _expect_locked(bucket, "held", version_query)
 
 
 async def _check_retention(bucket: ScratchBucket) -> None:
     until = (datetime.fromtimestamp(HostClock().now() // 1000, UTC) + _RETENTION_PERIOD).strftime("%Y-%m-%dT%H:%M:%SZ")
-    version_query = (await bucket.put("retained", b"content")).version_query
+    version_query = (await bucket.put("retained", b"content")).version_id_query_string
     retention = {"Mode": "GOVERNANCE", "RetainUntilDate": until}
     await bucket.put_subresource("retained", f"retention&{version_query}", "Retention", retention)
     await _expect_locked(bucket, "retained", version_query)
 
 
 async def _check_legal_hold_preserves_headers(bucket: ScratchBucket) -> None:
-    version_query = (await bucket.put("described", b"content", _SAMPLE_HEADERS)).version_query
+    version_query = (await bucket.put("described", b"content", _SAMPLE_HEADERS)).version_id_query_string
     await bucket.set_legal_hold("described", version_query, "ON")
     _expect_headers(await bucket.request("HEAD", "described"), _SAMPLE_HEADERS)
 
 
-_CEPH, _SEAWEEDFS = StoreProduct.CEPH, StoreProduct.SEAWEEDFS
+_CEPH, _SEAWEEDFS = ObjectStoreSoftware.CEPH, ObjectStoreSoftware.SEAWEEDFS
 CHECKS: Final = (
     StoreCheck(S3Feature.OBJECTS, "reads and listings show a write at once", _check_consistency),
     StoreCheck(S3Feature.OBJECTS, "names keep their characters, length and order", _check_unusual_object_names),
@@ -315,7 +320,12 @@ CHECKS: Final = (
         S3Feature.UNDERSCORES, "names of metadata keep their underscores", _check_underscores_in_metadata_names, _CEPH
     ),
     StoreCheck(S3Feature.VERSIONING, "versions and delete markers are kept in order", _check_versions),
-    StoreCheck(S3Feature.VERSIONING, "PutObject honours conditions with versions", _check_versioned_conditions, _CEPH),
+    StoreCheck(
+        S3Feature.VERSIONING,
+        "PutObject honours conditions with versions",
+        _check_conditional_put_with_versioning,
+        _CEPH,
+    ),
     StoreCheck(S3Feature.SUSPENSION, "the version null keeps its place", _check_null_version, _SEAWEEDFS),
     StoreCheck(
         S3Feature.SUSPENSION, "the delete marker null hides only older versions", _check_null_delete_marker, _SEAWEEDFS

@@ -115,7 +115,7 @@ async def _require_access(store: ObjectStore) -> None:
 async def _check_feature(store: ObjectStore, feature: S3Feature, buckets_left: list[str]) -> list[CheckResult]:
     """Run a feature's checks in a new bucket; add the bucket to ``buckets_left`` if it is not deleted."""
     checks = [check for check in CHECKS if check.feature is feature]
-    bucket = ScratchBucket(store, BUCKET_PREFIX + SystemRandomness().token(8).hex())
+    bucket = ScratchBucket(store, BUCKET_PREFIX + SystemRandomness().generate_bytes(8).hex())
     has_locks = feature is S3Feature.LOCKS
     try:
         await store.make_bucket(bucket.name, {"x-amz-bucket-object-lock-enabled": "true"} if has_locks else {})

@@ -34,7 +34,7 @@ class StoreResponse(msgspec.Struct, frozen=True):
         return self.headers.get("ETag", "")
 
     @property
-    def version_query(self) -> str:
+    def version_id_query_string(self) -> str:
         """The query parameters that select the object version in this response."""
         return f"versionId={quote_name(self.headers.get(VERSION_ID_HEADER, 'null'))}"
 

@@ -22,7 +22,7 @@ from keystead.core.protocols.aws_query import iam_shapes
 from keystead.core.protocols.aws_query.rendering import ResponseContent
 from keystead.errors import ServiceError
 
-_LAST_USED_ACTION: Final = "iam:GetAccessKeyLastUsed"
+_GET_ACCESS_KEY_LAST_USED_ACTION: Final = "iam:GetAccessKeyLastUsed"
 _STATUS_NAMES: Final = {True: "Active", False: "Inactive"}
 
 
@@ -87,11 +87,11 @@ def _delete_access_key(context: IamRequestContext, request: iam_shapes.DeleteAcc
 
 def _get_access_key_last_used(context: IamRequestContext, request: iam_shapes.GetAccessKeyLastUsedRequest) -> IamResult:
     """Return the owner and last use of an access key. A missing key gives the same error as a denied request."""
-    caller, key_id = context.signed_caller, request.access_key_id
+    caller, key_id = context.authenticated_caller, request.access_key_id
     for user in context.store.identities:
         if user.account == caller.account and any(key.id == key_id for key in user.keys):
             with suppress(AccessDenied):
-                context.authorize(_LAST_USED_ACTION, user.arn, build_resource_conditions(user))
+                context.authorize(_GET_ACCESS_KEY_LAST_USED_ACTION, user.arn, build_resource_conditions(user))
                 return IamResult(
                     content={
                         **_render_user_name(user),
@@ -100,7 +100,8 @@ def _get_access_key_last_used(context: IamRequestContext, request: iam_shapes.Ge
                 )
     raise ServiceError(
         "AccessDenied",
-        f"User: {caller.principal} is not authorized to perform: {_LAST_USED_ACTION} on resource: access key {key_id}",
+        f"User: {caller.principal} is not authorized to perform: {_GET_ACCESS_KEY_LAST_USED_ACTION} "
+        f"on resource: access key {key_id}",
     )
 
 

@@ -21,7 +21,7 @@ _ASSUME_ROLE_ACTION: Final = "sts:AssumeRole"
 
 
 def _assume_role(context: IamRequestContext, request: AssumeRoleRequest) -> IamResult:
-    caller = context.signed_caller
+    caller = context.authenticated_caller
     if caller.attached is None:
         raise ServiceError("AccessDenied", "Roles may not be assumed by root accounts.")
     _reject_unsupported_parameters(request)
@@ -147,7 +147,7 @@ def _authorize_role_action(
     except ServiceError as error:
         if error.code != "AccessDeniedException":
             raise
-        raise _build_access_denied_error(context.signed_caller, action, role.arn) from None
+        raise _build_access_denied_error(context.authenticated_caller, action, role.arn) from None
 
 
 def _build_access_denied_error(caller: Caller, action: str, role: str) -> ServiceError:

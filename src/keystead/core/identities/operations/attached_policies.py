@@ -10,7 +10,7 @@ from keystead.core.identities.operations.paging import select_page
 from keystead.core.identities.operations.users_and_roles import (
     IdentityKind,
     authorize_and_find_identity,
-    define_for_users_and_roles,
+    define_user_and_role_operations,
     find_account_policy,
     get_arn_name,
     get_arn_path,
@@ -102,11 +102,11 @@ def _list_attached_policies(kind: IdentityKind, action: str, context: IamRequest
 
 
 OPERATIONS: Final[tuple[IdentityOperation, ...]] = (
-    *define_for_users_and_roles("Put", "Policy", _put_inline_policy, mutates=True),
-    *define_for_users_and_roles("Get", "Policy", _get_inline_policy),
-    *define_for_users_and_roles("Delete", "Policy", _delete_inline_policy, mutates=True),
-    *define_for_users_and_roles("List", "Policies", _list_inline_policies),
-    *define_for_users_and_roles("Attach", "Policy", _attach_policy, mutates=True),
-    *define_for_users_and_roles("Detach", "Policy", _detach_policy, mutates=True),
-    *define_for_users_and_roles("ListAttached", "Policies", _list_attached_policies),
+    *define_user_and_role_operations("Put", "Policy", _put_inline_policy, mutates=True),
+    *define_user_and_role_operations("Get", "Policy", _get_inline_policy),
+    *define_user_and_role_operations("Delete", "Policy", _delete_inline_policy, mutates=True),
+    *define_user_and_role_operations("List", "Policies", _list_inline_policies),
+    *define_user_and_role_operations("Attach", "Policy", _attach_policy, mutates=True),
+    *define_user_and_role_operations("Detach", "Policy", _detach_policy, mutates=True),
+    *define_user_and_role_operations("ListAttached", "Policies", _list_attached_policies),
 )

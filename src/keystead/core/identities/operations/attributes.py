@@ -10,7 +10,7 @@ from keystead.core.identities.operations.users_and_roles import (
     BOUNDARY_CONDITION_KEY,
     IdentityKind,
     authorize_and_find_identity,
-    define_for_users_and_roles,
+    define_user_and_role_operations,
     replace_identity,
     require_existing_boundary,
 )
@@ -68,10 +68,10 @@ def _delete_boundary(kind: IdentityKind, action: str, context: IamRequestContext
 
 
 OPERATIONS: Final[tuple[IdentityOperation, ...]] = (
-    *define_for_users_and_roles("Delete", "", _delete_identity, mutates=True),
-    *define_for_users_and_roles("Tag", "", _tag_identity, mutates=True),
-    *define_for_users_and_roles("Untag", "", _untag_identity, mutates=True),
-    *define_for_users_and_roles("List", "Tags", _list_tags),
-    *define_for_users_and_roles("Put", "PermissionsBoundary", _put_boundary, mutates=True),
-    *define_for_users_and_roles("Delete", "PermissionsBoundary", _delete_boundary, mutates=True),
+    *define_user_and_role_operations("Delete", "", _delete_identity, mutates=True),
+    *define_user_and_role_operations("Tag", "", _tag_identity, mutates=True),
+    *define_user_and_role_operations("Untag", "", _untag_identity, mutates=True),
+    *define_user_and_role_operations("List", "Tags", _list_tags),
+    *define_user_and_role_operations("Put", "PermissionsBoundary", _put_boundary, mutates=True),
+    *define_user_and_role_operations("Delete", "PermissionsBoundary", _delete_boundary, mutates=True),
 )

@@ -12,7 +12,7 @@ def render_caller_identity(arn: str, user_id: str, account: str) -> dict[str, Re
 
 
 def _get_caller_identity(context: IamRequestContext, _: GetCallerIdentityRequest) -> IamResult:
-    caller = context.signed_caller
+    caller = context.authenticated_caller
     user_id = str(caller.context.get("aws:userid", caller.account))  # a root user has the account id
     return IamResult(content=render_caller_identity(caller.principal, user_id, caller.account))
 

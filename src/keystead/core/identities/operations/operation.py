@@ -23,7 +23,7 @@ from keystead.core.protocols.aws_query.rendering import ResponseContent
 from keystead.core.protocols.proof import IdentityPolicyClaims
 from keystead.identifiers import AccountId, PrincipalArn
 
-_NO_CONDITION_VALUES: Final[Mapping[str, ConditionValue]] = MappingProxyType({})
+_EMPTY_CONDITION_CONTEXT: Final[Mapping[str, ConditionValue]] = MappingProxyType({})
 
 
 class Authorizer(Protocol):
@@ -33,7 +33,7 @@ class Authorizer(Protocol):
         self,
         action: str,
         resource: str,
-        context: Mapping[str, ConditionValue] = _NO_CONDITION_VALUES,
+        context: Mapping[str, ConditionValue] = _EMPTY_CONDITION_CONTEXT,
         policy: CompiledPolicy | None = None,
         federated_principal: Principal | None = None,
     ) -> None:
@@ -87,7 +87,7 @@ class IamRequestContext(msgspec.Struct, frozen=True, kw_only=True):
     """When access keys and roles were last used."""
 
     @property
-    def signed_caller(self) -> Caller:
+    def authenticated_caller(self) -> Caller:
         """The caller of a signed operation; raises TypeError for an unsigned one."""
         if self.caller is None:
             raise TypeError("an unsigned operation has no authenticated caller")

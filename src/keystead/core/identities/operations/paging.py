@@ -31,15 +31,15 @@ def select_page(
     Items are sorted by ``sort_key`` without regard to case, as in AWS IAM. The marker is the key of the last item, so
     no item is skipped or repeated if others are added or removed between two requests.
     """
-    after, limit = _rank_key(request.marker or ""), request.max_items or _DEFAULT_PAGE_ITEMS
-    remaining = [item for item in items if _rank_key(sort_key(item)) > after]
-    remaining.sort(key=lambda item: _rank_key(sort_key(item)))
+    after, limit = _make_sort_key_case_insensitive(request.marker or ""), request.max_items or _DEFAULT_PAGE_ITEMS
+    remaining = [item for item in items if _make_sort_key_case_insensitive(sort_key(item)) > after]
+    remaining.sort(key=lambda item: _make_sort_key_case_insensitive(sort_key(item)))
     if len(remaining) <= limit:
         return remaining, {"IsTruncated": "false"}
     return remaining[:limit], {"IsTruncated": "true", "Marker": sort_key(remaining[limit - 1])}
 
 
-def _rank_key(key: str) -> tuple[str, str]:
+def _make_sort_key_case_insensitive(key: str) -> tuple[str, str]:
     return key.lower(), key  # keys that differ only in case still need an order
 
 

@@ -35,7 +35,7 @@ from keystead.core.protocols.aws_query.rendering import ResponseContent
 from keystead.errors import ServiceError
 from keystead.identifiers import PARTITION
 
-_NO_CONDITION_VALUES: Final[Mapping[str, ConditionValue]] = MappingProxyType({})
+_EMPTY_CONDITION_CONTEXT: Final[Mapping[str, ConditionValue]] = MappingProxyType({})
 _MAX_POLICIES_PER_ACCOUNT: Final = 1_500
 """The same limit as in AWS IAM."""
 _MAX_POLICY_VERSIONS: Final = 5
@@ -49,7 +49,7 @@ def _authorize_and_find_policy(
     action: str,
     context: IamRequestContext,
     arn: str,
-    condition_values: Mapping[str, ConditionValue] = _NO_CONDITION_VALUES,
+    condition_values: Mapping[str, ConditionValue] = _EMPTY_CONDITION_CONTEXT,
 ) -> ManagedPolicy:
     """Return the policy with this ARN if the caller may perform the action on it.
 
@@ -63,16 +63,16 @@ def _authorize_and_find_policy(
             action, arn, {**group_by_condition_key("aws:resourcetag/", policy.tags.items()), **condition_values}
         )
         return policy
-    if arn.startswith(format_iam_arn(context.signed_caller.account, _RESOURCE_TYPE, "/", "")):
+    if arn.startswith(format_iam_arn(context.authenticated_caller.account, _RESOURCE_TYPE, "/", "")):
         context.authorize(action, arn, condition_values)
     raise ServiceError("NoSuchEntity", f"Policy {arn} was not found.")
 
 
 def _list_account_policies(context: IamRequestContext) -> list[ManagedPolicy]:
-    return [policy for policy in context.store.policies if policy.account == context.signed_caller.account]
+    return [policy for policy in context.store.policies if policy.account == context.authenticated_caller.account]
 
 
-def _find_attached_identities(
+def _find_identities_using_policy(
     context: IamRequestContext, arn: str, usage: str | None
 ) -> Iterator[tuple[IdentityKind, Identity]]:
     """Yield the users and roles that have the policy attached or use it as their permissions boundary."""
@@ -85,7 +85,7 @@ def _find_attached_identities(
                 yield kind, identity
 
 
-def _count_usages(context: IamRequestContext) -> Counter[tuple[str, str]]:
+def _count_identities_per_policy(context: IamRequestContext) -> Counter[tuple[str, str]]:
     """Count the users and roles that use each policy, by policy ARN and type of usage."""
     counts = Counter[tuple[str, str]]()
     for identity in (*list_account_identities(context, USER), *list_account_identities(context, ROLE)):
@@ -103,7 +103,7 @@ def _replace_policy(context: IamRequestContext, before: ManagedPolicy, after: Ma
     stored = replace(context.store, policies=policies)
     if after.text != before.text:
         check_policy_sizes(
-            stored, tuple([identity for _, identity in _find_attached_identities(context, after.arn, None)])
+            stored, tuple([identity for _, identity in _find_identities_using_policy(context, after.arn, None)])
         )
     return stored
 
@@ -127,7 +127,7 @@ def _render_policy(context: IamRequestContext, policy: ManagedPolicy) -> dict[st
     description: dict[str, ResponseContent] = {"Description": policy.description} if policy.description else {}
     return {
         "Policy": {
-            **_render_policy_summary(policy, _count_usages(context)),
+            **_render_policy_summary(policy, _count_identities_per_policy(context)),
             **description,
             **tagging.render_tags_member(policy.tags),
         }
@@ -135,7 +135,7 @@ def _render_policy(context: IamRequestContext, policy: ManagedPolicy) -> dict[st
 
 
 def _create_policy(context: IamRequestContext, request: iam_shapes.CreatePolicyRequest) -> IamResult:
-    arn = format_iam_arn(context.signed_caller.account, _RESOURCE_TYPE, request.path or "/", request.policy_name)
+    arn = format_iam_arn(context.authenticated_caller.account, _RESOURCE_TYPE, request.path or "/", request.policy_name)
     tags = tagging.validate_requested_tags(request.tags)
     context.authorize("iam:CreatePolicy", arn, tagging.build_request_tag_conditions(tags))
     if tags:
@@ -171,13 +171,15 @@ def _get_policy(context: IamRequestContext, request: iam_shapes.GetPolicyRequest
 def _list_policies(context: IamRequestContext, request: iam_shapes.ListPoliciesRequest) -> IamResult:
     """List the account's policies. Keystead has no AWS managed policies."""
     prefix, usage = request.path_prefix or "/", request.policy_usage_filter
-    context.authorize("iam:ListPolicies", format_iam_arn(context.signed_caller.account, _RESOURCE_TYPE, prefix, ""))
+    context.authorize(
+        "iam:ListPolicies", format_iam_arn(context.authenticated_caller.account, _RESOURCE_TYPE, prefix, "")
+    )
     matching = (
         []
         if request.scope == "AWS"
         else [entry for entry in _list_account_policies(context) if get_arn_path(entry.arn).startswith(prefix)]
     )
-    usages = _count_usages(context)
+    usages = _count_identities_per_policy(context)
     if usage or request.only_attached:
         wanted = (usage,) if usage else (_PERMISSIONS_POLICY_USAGE_TYPE, _PERMISSIONS_BOUNDARY_USAGE_TYPE)
         matching = [entry for entry in matching if any(usages[entry.arn, used_as] for used_as in wanted)]
@@ -192,7 +194,7 @@ def _list_policies(context: IamRequestContext, request: iam_shapes.ListPoliciesR
 
 def _delete_policy(context: IamRequestContext, request: iam_shapes.DeletePolicyRequest) -> IamResult:
     policy = _authorize_and_find_policy("iam:DeletePolicy", context, request.policy_arn)
-    if any(_find_attached_identities(context, policy.arn, None)):
+    if any(_find_identities_using_policy(context, policy.arn, None)):
         raise ServiceError("DeleteConflict", "Cannot delete a policy attached to entities.")
     if len(policy.versions) > 1:
         raise ServiceError(
@@ -301,7 +303,7 @@ def _list_entities(context: IamRequestContext, request: iam_shapes.ListEntitiesF
     policy = _authorize_and_find_policy("iam:ListEntitiesForPolicy", context, request.policy_arn)
     matching = [
         (kind, identity)
-        for kind, identity in _find_attached_identities(context, policy.arn, request.policy_usage_filter)
+        for kind, identity in _find_identities_using_policy(context, policy.arn, request.policy_usage_filter)
         if request.entity_filter in (None, kind.noun)
         and get_arn_path(identity.arn).startswith(request.path_prefix or "/")
     ]

@@ -87,7 +87,7 @@ def create_role_session(
         raise ServiceError("ExpiredToken", "An operator has revoked the sessions of this role chain. Log in again.")
     seconds = _choose_duration_seconds(request.duration_seconds, role, session)
     session = msgspec.structs.replace(session, expires=context.now + seconds * 1000)
-    if session.packed_bytes > MAX_POLICIES_AND_TAGS_BYTES:
+    if session.policies_and_tags_size > MAX_POLICIES_AND_TAGS_BYTES:
         raise ServiceError(
             "PackedPolicyTooLarge",
             f"Packed policy consumes {_compute_packed_size_percent(session)}% of allotted space, "
@@ -104,7 +104,7 @@ def create_role_session(
 def _choose_duration_seconds(requested: int | None, role: Identity, session: StsSession) -> int:
     if requested is not None and requested > role.longest:
         raise build_validation_error("The requested DurationSeconds exceeds the MaxSessionDuration set for this role.")
-    if requested is not None and requested > session.chaining_limit_seconds:
+    if requested is not None and requested > session.max_seconds_under_role_chaining:
         raise build_validation_error(
             "The requested DurationSeconds exceeds the 1 hour session limit for roles assumed by role chaining"
         )
@@ -147,4 +147,4 @@ def _render_session(session: StsSession, role: Identity) -> dict[str, ResponseCo
 
 def _compute_packed_size_percent(session: StsSession) -> int:
     """Return the size of the session's policies and tags as a percentage of the limit, rounded up."""
-    return -(-session.packed_bytes * 100 // MAX_POLICIES_AND_TAGS_BYTES)
+    return -(-session.policies_and_tags_size * 100 // MAX_POLICIES_AND_TAGS_BYTES)

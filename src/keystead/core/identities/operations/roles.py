@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from keystead.core.identities.operations.operation import IamRequestContext, IamResult, IdentityOperation
 from keystead.core.identities.operations.paging import render_page
 from keystead.core.identities.operations.tagging import render_tags_member
-from keystead.core.identities.operations.users import render_boundary_member
+from keystead.core.identities.operations.users import render_permissions_boundary
 from keystead.core.identities.operations.users_and_roles import (
     ROLE,
     authorize_and_build_identity,
@@ -44,10 +44,10 @@ def _render_role_summary(role: Identity, names: PrincipalNameIndex) -> dict[str,
 
 
 def _render_role(role: Identity, names: PrincipalNameIndex) -> dict[str, ResponseContent]:
-    return {**_render_role_summary(role, names), **render_boundary_member(role), **render_tags_member(role.tags)}
+    return {**_render_role_summary(role, names), **render_permissions_boundary(role), **render_tags_member(role.tags)}
 
 
-def _reject_max_signin_session_duration(seconds: int | None) -> None:
+def _reject_console_sign_in_setting(seconds: int | None) -> None:
     """Raise ServiceError InvalidInput if MaxSigninSessionDuration is set, because it would have no effect."""
     if seconds is not None:
         raise ServiceError(
@@ -56,12 +56,15 @@ def _reject_max_signin_session_duration(seconds: int | None) -> None:
 
 
 def _create_role(context: IamRequestContext, request: iam_shapes.CreateRoleRequest) -> IamResult:
-    _reject_max_signin_session_duration(request.max_signin_session_duration)
+    _reject_console_sign_in_setting(request.max_signin_session_duration)
     names = context.index.names
     role = replace(
         authorize_and_build_identity(ROLE, context, request),
         trust=prepare_trust_policy(
-            request.assume_role_policy_document, names, context.signed_caller.account, issuers=context.store.issuers
+            request.assume_role_policy_document,
+            names,
+            context.authenticated_caller.account,
+            issuers=context.store.issuers,
         ),
         description=request.description or "",
         longest=request.max_session_duration or DEFAULT_MAX_SESSION_SECONDS,
@@ -80,7 +83,9 @@ def _get_role(context: IamRequestContext, request: iam_shapes.GetRoleRequest) ->
 
 def _list_roles(context: IamRequestContext, request: iam_shapes.ListRolesRequest) -> IamResult:
     prefix = request.path_prefix or "/"
-    context.authorize("iam:ListRoles", format_iam_arn(context.signed_caller.account, ROLE.resource_type, prefix, ""))
+    context.authorize(
+        "iam:ListRoles", format_iam_arn(context.authenticated_caller.account, ROLE.resource_type, prefix, "")
+    )
     matching = [role for role in list_account_identities(context, ROLE) if get_arn_path(role.arn).startswith(prefix)]
     names = context.index.names
     roles, pagination = render_page(
@@ -95,7 +100,7 @@ def _update_role(context: IamRequestContext, request: iam_shapes.UpdateRoleReque
     Omitted settings keep their values, as they do on AWS, although its API reference says that they are reset.
     """
     role = authorize_and_find_identity(ROLE, "iam:UpdateRole", context, request)
-    _reject_max_signin_session_duration(request.max_signin_session_duration)
+    _reject_console_sign_in_setting(request.max_signin_session_duration)
     description = role.description if request.description is None else request.description
     changed = replace(role, description=description, longest=request.max_session_duration or role.longest)
     return IamResult(content={}, updated_store=replace_identity(context.store, role, changed))

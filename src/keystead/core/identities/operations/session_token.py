@@ -15,7 +15,7 @@ _DEFAULT_DURATION_SECONDS: Final = 43_200
 
 
 def _get_session_token(context: IamRequestContext, request: GetSessionTokenRequest) -> IamResult:
-    caller = context.signed_caller
+    caller = context.authenticated_caller
     if caller.session is not None:  # a stolen session could otherwise renew itself indefinitely
         raise ServiceError("AccessDenied", "Cannot call GetSessionToken with session credentials")
     if caller.attached is None:

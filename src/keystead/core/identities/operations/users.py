@@ -27,7 +27,7 @@ from keystead.core.protocols.aws_query.rendering import ResponseContent
 from keystead.errors import ServiceError
 
 
-def render_boundary_member(identity: Identity) -> dict[str, ResponseContent]:
+def render_permissions_boundary(identity: Identity) -> dict[str, ResponseContent]:
     """Return the PermissionsBoundary member of a response. A boundary set by ``keystead principal`` is omitted.
 
     Such a boundary has no ARN to show.
@@ -47,7 +47,7 @@ def _render_user_summary(user: Identity) -> dict[str, ResponseContent]:
 
 
 def _render_user(user: Identity) -> dict[str, ResponseContent]:
-    return {**_render_user_summary(user), **render_boundary_member(user), **render_tags_member(user.tags)}
+    return {**_render_user_summary(user), **render_permissions_boundary(user), **render_tags_member(user.tags)}
 
 
 def _create_user(context: IamRequestContext, request: iam_shapes.CreateUserRequest) -> IamResult:
@@ -61,7 +61,9 @@ def _get_user(context: IamRequestContext, request: iam_shapes.GetUserRequest) ->
 
 def _list_users(context: IamRequestContext, request: iam_shapes.ListUsersRequest) -> IamResult:
     prefix = request.path_prefix or "/"
-    context.authorize("iam:ListUsers", format_iam_arn(context.signed_caller.account, USER.resource_type, prefix, ""))
+    context.authorize(
+        "iam:ListUsers", format_iam_arn(context.authenticated_caller.account, USER.resource_type, prefix, "")
+    )
     matching = [user for user in list_account_identities(context, USER) if get_arn_path(user.arn).startswith(prefix)]
     users, pagination = render_page(request, matching, lambda user: user.name[2], _render_user_summary)
     return IamResult(content={"Users": users, **pagination})

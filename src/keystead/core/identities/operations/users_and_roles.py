@@ -31,7 +31,7 @@ from keystead.core.protocols.aws_query.decoding import IAM_SERVICE_NAME, build_v
 from keystead.errors import ServiceError
 from keystead.identifiers import PARTITION, AccountId
 
-_NO_CONDITION_VALUES: Final[Mapping[str, ConditionValue]] = MappingProxyType({})
+_EMPTY_CONDITION_CONTEXT: Final[Mapping[str, ConditionValue]] = MappingProxyType({})
 BOUNDARY_CONDITION_KEY: Final = "iam:permissionsboundary"
 """Its value is the ARN of the requested permissions boundary, or else of the identity's current one."""
 
@@ -67,7 +67,7 @@ def define_iam_operation(
     shape = getattr(iam_shapes, f"{name}Request")
 
     def check_and_run(context: IamRequestContext, request: Any) -> IamResult:  # noqa: ANN401, one for each operation
-        _reject_user_session_without_mfa(context.signed_caller)
+        _reject_user_session_without_mfa(context.authenticated_caller)
         return run(context, request)
 
     return IdentityOperation(name=name, service=IAM_SERVICE_NAME, parameters=shape, run=check_and_run, mutates=mutates)
@@ -87,7 +87,7 @@ def _reject_user_session_without_mfa(caller: Caller) -> None:
         )
 
 
-def define_for_users_and_roles(
+def define_user_and_role_operations(
     verb: str,
     suffix: str,
     run: Callable[[IdentityKind, str, IamRequestContext, Any], IamResult],
@@ -127,14 +127,14 @@ def authorize_and_find_identity(
     action: str,
     context: IamRequestContext,
     request: object,
-    condition_values: Mapping[str, ConditionValue] = _NO_CONDITION_VALUES,
+    condition_values: Mapping[str, ConditionValue] = _EMPTY_CONDITION_CONTEXT,
 ) -> Identity:
     """Return the user or role that a request names, if the caller may perform the action on it.
 
     ``condition_values`` has the condition keys from the request's other parameters. Raises ServiceError AccessDenied,
     or NoSuchEntity if the identity is missing and the caller would be allowed to act on that name.
     """
-    account, name = context.signed_caller.account, kind.get_requested_name(request)
+    account, name = context.authenticated_caller.account, kind.get_requested_name(request)
     identity = _find_by_name(context, kind, name)
     arn = format_iam_arn(account, kind.resource_type, "/", name) if identity is None else identity.arn
     try:
@@ -155,7 +155,7 @@ def authorize_and_find_user(action: str, context: IamRequestContext, request: An
     """Return the user that a request names, by default the caller; raises as ``authorize_and_find_identity``."""
     if request.user_name is not None:
         return authorize_and_find_identity(USER, action, context, request)
-    caller = context.signed_caller
+    caller = context.authenticated_caller
     if caller.session is not None:
         raise ServiceError("ValidationError", "Must specify userName when calling with non-User credentials")
     identity = _find_in_store(context, context.index.identities.get(caller.principal))
@@ -175,7 +175,7 @@ def _find_by_name(context: IamRequestContext, kind: IdentityKind, name: str) -> 
 
     ``keystead principal put`` can register names that differ only in case. Those must be spelled exactly.
     """
-    account, index, lowered = context.signed_caller.account, context.index, name.lower()
+    account, index, lowered = context.authenticated_caller.account, context.index, name.lower()
     exact = index.identities_by_name.get((account, kind.resource_type, name))
     if exact is not None or index.name_counts.get((account, kind.resource_type, lowered)) != 1:
         return _find_in_store(context, exact)
@@ -191,7 +191,7 @@ def _find_in_store(context: IamRequestContext, indexed: Identity | None) -> Iden
 
 def list_account_identities(context: IamRequestContext, kind: IdentityKind) -> list[Identity]:
     """Return all users or all roles of the caller's account."""
-    prefix = format_iam_arn(context.signed_caller.account, kind.resource_type, "/", "")
+    prefix = format_iam_arn(context.authenticated_caller.account, kind.resource_type, "/", "")
     return [identity for identity in context.store.identities if identity.arn.startswith(prefix)]
 
 
@@ -214,7 +214,7 @@ def authorize_and_build_identity(kind: IdentityKind, context: IamRequestContext,
     Raises ServiceError AccessDenied, EntityAlreadyExists, LimitExceeded, InvalidInput, or NoSuchEntity if the
     permissions boundary does not exist.
     """
-    account, name = context.signed_caller.account, kind.get_requested_name(request)
+    account, name = context.authenticated_caller.account, kind.get_requested_name(request)
     arn, tags = (
         format_iam_arn(account, kind.resource_type, request.path or "/", name),
         validate_requested_tags(request.tags),
@@ -238,7 +238,10 @@ def require_unused_name(
 ) -> None:
     """Raise ServiceError EntityAlreadyExists if another identity has this name, ignoring path and case."""
     own_uses = int(renamed is not None and renamed.name[2].lower() == name.lower())
-    if context.index.name_counts.get((context.signed_caller.account, kind.resource_type, name.lower()), 0) > own_uses:
+    if (
+        context.index.name_counts.get((context.authenticated_caller.account, kind.resource_type, name.lower()), 0)
+        > own_uses
+    ):
         raise ServiceError("EntityAlreadyExists", f"{kind.noun} with name {name} already exists.")
 
 
@@ -260,7 +263,7 @@ def require_parsable_arn(arn: str) -> None:
 def find_account_policy(context: IamRequestContext, arn: str) -> ManagedPolicy | None:
     """Return the managed policy with this ARN, or None if that policy does not exist in the caller's account."""
     match = next((policy for policy in context.store.policies if policy.arn == arn), None)
-    return match if match is not None and match.account == context.signed_caller.account else None
+    return match if match is not None and match.account == context.authenticated_caller.account else None
 
 
 def replace_identity(stored: IdentityStore, before: Identity | None, after: Identity | None) -> IdentityStore:

@@ -58,7 +58,7 @@ def _authorize_web_identity(
     Otherwise, raises RejectedToken with the error code AccessDenied. The message is the same as for a missing role, and
     reveals nothing about the trust policy.
     """
-    claims = web_identity.select_conditions(list_condition_keys(role.trust))
+    claims = web_identity.get_claims_for_condition_keys(list_condition_keys(role.trust))
     condition_values: dict[str, ConditionValue] = {
         **context.condition_values,
         **claims,

@@ -13,7 +13,7 @@ from keystead.core.keys.record import ALIASES_ATTACHMENT, AliasChange, KeyChange
 from keystead.core.keys.specs import MaterialKind, get_material_kind
 from keystead.core.operations import references
 from keystead.core.operations.context import OperationContext, OperationResult, build_key_change
-from keystead.core.operations.lookup import KeyLookup, RequiredKeysLookup
+from keystead.core.operations.lookup import KeyLookup, KeysThatMustExist
 from keystead.core.protocols.aws_json.shapes import CreateAliasRequest, DeleteAliasRequest, UpdateAliasRequest
 from keystead.errors import ServiceError
 from keystead.identifiers import AccountId, AliasName, Region, alias_arn
@@ -22,10 +22,10 @@ RESERVED_ALIAS_PREFIX: Final = "alias/aws/"
 MAX_ALIASES_PER_KEY: Final = 50
 
 
-def plan_create_alias_lookup(request: CreateAliasRequest, account: AccountId, region: Region) -> RequiredKeysLookup:
+def identify_target_of_new_alias(request: CreateAliasRequest, account: AccountId, region: Region) -> KeysThatMustExist:
     """Return which key to load for CreateAlias: the target key. Rejects invalid and reserved alias names."""
     require_not_reserved(request.alias_name)
-    return plan_alias_target_lookup(request, account, region)
+    return identify_target_key_of_alias(request, account, region)
 
 
 def require_not_reserved(name: str) -> None:
@@ -35,7 +35,7 @@ def require_not_reserved(name: str) -> None:
         raise ServiceError("InvalidAliasNameException", f"Aliases beginning with {RESERVED_ALIAS_PREFIX} are reserved.")
 
 
-def plan_alias_target_lookup(request: CreateAliasRequest, account: AccountId, region: Region) -> RequiredKeysLookup:
+def identify_target_key_of_alias(request: CreateAliasRequest, account: AccountId, region: Region) -> KeysThatMustExist:
     """Return which key to load as the target of a new alias. Rejects invalid alias names.
 
     Reserved names (``alias/aws/...``) are allowed here, because services create their default keys under such names.
@@ -43,10 +43,12 @@ def plan_alias_target_lookup(request: CreateAliasRequest, account: AccountId, re
     _require_alias_name(request.alias_name)
     if ":" in request.alias_name:  # the model's pattern allows it
         raise ServiceError("ValidationException", f"{request.alias_name} contains invalid characters for an alias")
-    return RequiredKeysLookup((KeyLookup(_parse_target_reference(request.target_key_id, account, region), "none"),))
+    return KeysThatMustExist((KeyLookup(_parse_target_reference(request.target_key_id, account, region), "none"),))
 
 
-def plan_update_alias_lookup(request: UpdateAliasRequest, account: AccountId, region: Region) -> RequiredKeysLookup:
+def identify_old_and_new_alias_targets(
+    request: UpdateAliasRequest, account: AccountId, region: Region
+) -> KeysThatMustExist:
     """Return which keys to load for UpdateAlias: the current and the new target. Rejects reserved alias names."""
     # Reserved aliases are protected as in CreateAlias. Repointing alias/aws/s3 would send new objects to another key,
     # and exempt that key from permissions boundaries.
@@ -57,14 +59,16 @@ def plan_update_alias_lookup(request: UpdateAliasRequest, account: AccountId, re
             "another key, make it the bucket's default key with PutBucketEncryption.",
         )
     current = KeyLookup(_parse_alias_reference(request.alias_name, account, region), "none")
-    return RequiredKeysLookup(
+    return KeysThatMustExist(
         (current, KeyLookup(_parse_target_reference(request.target_key_id, account, region), "none"))
     )
 
 
-def plan_delete_alias_lookup(request: DeleteAliasRequest, account: AccountId, region: Region) -> RequiredKeysLookup:
+def identify_target_of_deleted_alias(
+    request: DeleteAliasRequest, account: AccountId, region: Region
+) -> KeysThatMustExist:
     """Return which key to load for DeleteAlias: the key that the alias points to."""
-    return RequiredKeysLookup((KeyLookup(_parse_alias_reference(request.alias_name, account, region), "none"),))
+    return KeysThatMustExist((KeyLookup(_parse_alias_reference(request.alias_name, account, region), "none"),))
 
 
 def create_alias(

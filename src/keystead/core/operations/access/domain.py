@@ -9,7 +9,7 @@ from keystead.core.protocols.aws_json.extension import DescribeDomainRequest
 from keystead.core.protocols.aws_json.model import Shape
 
 
-class DescribeDomainAuthorized(Shape, frozen=True, kw_only=True):
+class PermissionToDescribeDomain(Shape, frozen=True, kw_only=True):
     """The empty result that tells the front end that it may describe the domain."""
 
 
@@ -20,4 +20,4 @@ def authorize_describe_domain(
 
     The result is not signed, because the front end does not have to show it to any other service.
     """
-    return OperationResult(DescribeDomainAuthorized())
+    return OperationResult(PermissionToDescribeDomain())

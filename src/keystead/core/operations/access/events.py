@@ -21,9 +21,9 @@ from keystead.core.protocols.event_lookup import (
 )
 from keystead.errors import ServiceError
 
-_SECOND_MS: Final = 1_000
-_MINUTE_MS: Final = 60_000
-_DAY_MS: Final = 86_400_000
+_MS_PER_SECOND: Final = 1_000
+_MS_PER_MINUTE: Final = 60_000
+_MS_PER_DAY: Final = 86_400_000
 _DEFAULT_PERIOD_MINUTES: Final = 60
 _MAX_TIME_RANGE_DAYS: Final = 100
 
@@ -40,11 +40,11 @@ def build_event_page_query(request: LookupEventsRequest, account: str) -> EventP
     Raises InvalidTimeRangeException if the end time is before the start time. Event times are reported in whole
     seconds, so they are compared in whole seconds too.
     """
-    start = 0 if request.start_time is None else max(ceil(request.start_time), 0) * _SECOND_MS
+    start = 0 if request.start_time is None else max(ceil(request.start_time), 0) * _MS_PER_SECOND
     end = (
         UNBOUNDED_END_MS
         if request.end_time is None
-        else min(floor(request.end_time) * _SECOND_MS + _SECOND_MS - 1, UNBOUNDED_END_MS)
+        else min(floor(request.end_time) * _MS_PER_SECOND + _MS_PER_SECOND - 1, UNBOUNDED_END_MS)
     )
     if end < start:
         raise ServiceError("InvalidTimeRangeException", "The end time is before the start time.")
@@ -56,7 +56,7 @@ def build_event_page_query(request: LookupEventsRequest, account: str) -> EventP
     return EventPageRequest(query, request.next_token or "", request.max_results or MAX_EVENTS_PER_PAGE)
 
 
-def sign_event_lookup_authorization(
+def authorize_reading_audit_events(
     context: OperationContext, request: LookupEventsRequest, _keys: tuple[VerifiedKeyRecord, ...]
 ) -> OperationResult:
     """Return a signed statement that allows the front end to fetch the requested page of audit events.
@@ -70,19 +70,19 @@ def sign_event_lookup_authorization(
 def build_count_query(request: CountEventsRequest, account: str, now: int) -> CountQuery:
     """Convert a CountEvents request to a query; raises ServiceError if its time range or period is invalid."""
     minutes = request.period_in_minutes or _DEFAULT_PERIOD_MINUTES
-    slots_per_period, rest = divmod(minutes * _MINUTE_MS, TIME_SLOT_DURATION_MS)
+    slots_per_period, rest = divmod(minutes * _MS_PER_MINUTE, TIME_SLOT_DURATION_MS)
     if rest:
         raise ServiceError("ValidationException", f"PeriodInMinutes must be a multiple of 15, not {minutes}.")
-    end = now if request.end_time is None else floor(request.end_time) * _SECOND_MS
-    start = max(end - _DAY_MS if request.start_time is None else floor(request.start_time) * _SECOND_MS, 0)
+    end = now if request.end_time is None else floor(request.end_time) * _MS_PER_SECOND
+    start = max(end - _MS_PER_DAY if request.start_time is None else floor(request.start_time) * _MS_PER_SECOND, 0)
     if end < start:
         raise ServiceError("InvalidTimeRangeException", "The end time is before the start time.")
     periods = (end // TIME_SLOT_DURATION_MS - start // TIME_SLOT_DURATION_MS) // slots_per_period + 1
-    if periods > MAX_PERIODS_PER_QUERY or end - start > _MAX_TIME_RANGE_DAYS * _DAY_MS:
+    if periods > MAX_PERIODS_PER_QUERY or end - start > _MAX_TIME_RANGE_DAYS * _MS_PER_DAY:
         raise ServiceError(
             "InvalidTimeRangeException",
             f"A query can cover at most {MAX_PERIODS_PER_QUERY} periods and {_MAX_TIME_RANGE_DAYS} days, "
-            f"but this one covers {periods} periods and {ceil((end - start) / _DAY_MS)} days. "
+            f"but this one covers {periods} periods and {ceil((end - start) / _MS_PER_DAY)} days. "
             "Choose a shorter time range or a larger PeriodInMinutes.",
         )
     return CountQuery(
@@ -97,7 +97,7 @@ def build_count_query(request: CountEventsRequest, account: str, now: int) -> Co
     )
 
 
-def sign_event_count_authorization(
+def authorize_counting_audit_events(
     context: OperationContext, request: CountEventsRequest, _keys: tuple[VerifiedKeyRecord, ...]
 ) -> OperationResult:
     """Return a signed statement that allows the front end to request the counts of the specified audit events.

@@ -8,7 +8,7 @@ from keystead.core.operations.context import OperationContext
 from keystead.core.policy.grants import ContextConstraint, Grant, get_grant_operation
 from keystead.core.policy.principals import Principal, parse_grant_principal
 
-GRANT_BYTES_PER_EVALUATION_STEP: Final = 16
+BYTES_OF_GRANTS_PER_COST_UNIT: Final = 16
 """Decoding this many bytes of grants costs one step of the evaluation budget."""
 _NO_GRANTS: Final[tuple[Grant, ...]] = ()
 _OperationAndGrantee: TypeAlias = tuple[str, str]
@@ -31,7 +31,7 @@ def load_grants(context: OperationContext, key: VerifiedKeyRecord) -> tuple[KeyG
     Raises ThrottlingException if the limit is exceeded.
     """
     encoded = key.get_attachment(GRANTS_ATTACHMENT)
-    context.authorizer.charge_evaluation_steps(context, len(encoded) // GRANT_BYTES_PER_EVALUATION_STEP)
+    context.authorizer.charge_evaluation_steps(context, len(encoded) // BYTES_OF_GRANTS_PER_COST_UNIT)
     return decode_grants(encoded)
 
 

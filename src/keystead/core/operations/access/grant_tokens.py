@@ -13,7 +13,7 @@ from keystead.core.protocols.aws_json.model import Shape
 from keystead.errors import ServiceError
 from keystead.identifiers import AccountId, KeyId, Region, is_account_id, is_key_id
 from keystead.primitives.digest import hash_with_label
-from keystead.primitives.labels import Label
+from keystead.primitives.labels import DomainSeparationLabel
 
 GRANT_TOKEN_VERSION: Final = "1"  # noqa: S105 - not a secret
 GRANT_ID_HEX_DIGITS: Final = 64
@@ -59,9 +59,9 @@ def is_grant_id(text: str) -> bool:
     return len(text) == GRANT_ID_HEX_DIGITS and _HEX_DIGITS.issuperset(text)
 
 
-def derive_grant_id(account: AccountId, key_id: KeyId, proof: bytes) -> str:
+def derive_grant_id(account: AccountId, key_id: KeyId, request_id: bytes) -> str:
     """Derive the ID of a new grant from the account, the key ID and the unique ID of the CreateGrant request."""
-    return hash_with_label(Label.GRANT_ID, account.encode(), key_id.encode(), proof).hex()
+    return hash_with_label(DomainSeparationLabel.GRANT_ID, account.encode(), key_id.encode(), request_id).hex()
 
 
 def derive_grant_token_id(proof: bytes) -> str:
@@ -69,7 +69,7 @@ def derive_grant_token_id(proof: bytes) -> str:
 
     ``proof`` is the unique ID of the authenticated request.
     """
-    return hash_with_label(Label.GRANT_TOKEN, proof).hex()
+    return hash_with_label(DomainSeparationLabel.GRANT_TOKEN, proof).hex()
 
 
 def validate_grant_tokens(request: Shape) -> None:

@@ -31,7 +31,7 @@ from keystead.core.operations.context import (
     record_signed_request,
 )
 from keystead.core.operations.grant_constraints import parse_grant_constraint
-from keystead.core.operations.lookup import KeyLookup, RequiredKeysLookup
+from keystead.core.operations.lookup import KeyLookup, KeysThatMustExist
 from keystead.core.operations.paging import paginate
 from keystead.core.operations.preconditions import build_validation_error
 from keystead.core.operations.references import KeyIdReference, parse_key_id_reference
@@ -43,11 +43,11 @@ from keystead.identifiers import AccountId, Region, root_arn
 
 MAX_GRANTS_BYTES: Final = 512 * 1024
 """Total size of one key's grants; enough for about 2,000 typical grants."""
-_ANY_KEY_OPERATIONS: Final = frozenset({"CreateGrant", "DescribeKey", "RetireGrant"})
-_KEY_PAIR_OPERATIONS: Final = _ANY_KEY_OPERATIONS | {"GetPublicKey"}
+_OPERATIONS_FOR_ALL_KEY_TYPES: Final = frozenset({"CreateGrant", "DescribeKey", "RetireGrant"})
+_KEY_PAIR_OPERATIONS: Final = _OPERATIONS_FOR_ALL_KEY_TYPES | {"GetPublicKey"}
 _ENCRYPTION_OPERATIONS: Final = frozenset({"Decrypt", "Encrypt", "ReEncryptFrom", "ReEncryptTo"})
 _SYMMETRIC_KEY_OPERATIONS: Final = (
-    _ANY_KEY_OPERATIONS
+    _OPERATIONS_FOR_ALL_KEY_TYPES
     | _ENCRYPTION_OPERATIONS
     | {
         "GenerateDataKey",
@@ -60,7 +60,7 @@ _OPERATIONS_BY_KEY_USAGE: Final[Mapping[str, frozenset[str]]] = MappingProxyType
     {
         "ENCRYPT_DECRYPT": _KEY_PAIR_OPERATIONS | _ENCRYPTION_OPERATIONS,
         "SIGN_VERIFY": _KEY_PAIR_OPERATIONS | {"Sign", "Verify"},
-        "GENERATE_VERIFY_MAC": _ANY_KEY_OPERATIONS | {"GenerateMac", "VerifyMac"},
+        "GENERATE_VERIFY_MAC": _OPERATIONS_FOR_ALL_KEY_TYPES | {"GenerateMac", "VerifyMac"},
         "KEY_AGREEMENT": _KEY_PAIR_OPERATIONS | {"DeriveSharedSecret"},
         "ENCAPSULATE_DECAPSULATE": _KEY_PAIR_OPERATIONS | {"Encapsulate", "Decapsulate"},
     }
@@ -68,9 +68,9 @@ _OPERATIONS_BY_KEY_USAGE: Final[Mapping[str, frozenset[str]]] = MappingProxyType
 _PRINCIPAL_MEMBERS: Final = frozenset({"GranteePrincipal", "RetiringPrincipal"})
 
 
-def plan_retire_grant_lookup(
+def identify_key_of_grant_to_retire(
     request: shapes.RetireGrantRequest, account: AccountId, region: Region
-) -> RequiredKeysLookup:
+) -> KeysThatMustExist:
     """Return which key to load for RetireGrant.
 
     The request must specify either a grant token, or a key ID and a grant ID.
@@ -80,11 +80,11 @@ def plan_retire_grant_lookup(
         raise ServiceError("ValidationException", "Specify either GrantToken, or KeyId and GrantId.")
     if request.key_id is not None:
         _require_grant_id(request.grant_id or "")
-        return RequiredKeysLookup((KeyLookup(parse_key_id_reference(request.key_id, account, region), "none"),))
+        return KeysThatMustExist((KeyLookup(parse_key_id_reference(request.key_id, account, region), "none"),))
     token = decode_grant_token(request.grant_token or "")
     if token.region != region:
         raise ServiceError("InvalidGrantTokenException", "The grant token is for a different Region.")
-    return RequiredKeysLookup((KeyLookup(KeyIdReference(token.account, token.region, token.key_id), "none"),))
+    return KeysThatMustExist((KeyLookup(KeyIdReference(token.account, token.region, token.key_id), "none"),))
 
 
 def find_named_principals(
@@ -105,7 +105,7 @@ def create_grant(
     (key,) = keys
     new = _build_grant(context, key.metadata, request)
     grants = load_grants(context, key)
-    existing = next((grant for grant in grants if new.name and _is_equivalent(grant, new)), None)
+    existing = next((grant for grant in grants if new.name and _are_grants_equivalent(grant, new)), None)
     if existing is not None:
         return OperationResult(
             _build_create_grant_response(context, key.metadata, existing), record_signed_request(context, key)
@@ -172,7 +172,7 @@ def retire_grant(
             context.claims.principal, access.action
         )  # the same as for a key that does not exist
     grant = _find_grant(grants, grant_id or "")
-    context.authorizer.authorize_retirement(context, access, to_policy_grant(grant), grant.issuer)
+    context.authorizer.authorize_grant_retirement(context, access, to_policy_grant(grant), grant.issuer)
     return _remove_grant(context, key, grants, grant)
 
 
@@ -249,7 +249,7 @@ def _build_constraint(metadata: KeyMetadata, constraints: shapes.GrantConstraint
     return GrantConstraint(constraint.kind, tuple(sorted(constraint.pairs.items())))
 
 
-def _is_equivalent(grant: KeyGrant, new: KeyGrant) -> bool:
+def _are_grants_equivalent(grant: KeyGrant, new: KeyGrant) -> bool:
     """Whether two grants are identical except for their id and creation date."""
     return (grant.issuer, grant.grantee, grant.retiring, grant.operations, grant.constraint, grant.name) == (
         new.issuer,

@@ -3,7 +3,7 @@
 from typing import Any, Final
 
 from keystead.core.keys.record import POLICY_ATTACHMENT, KeyTransaction, VerifiedKeyRecord
-from keystead.core.operations.conditions import ConditionInputs, get_put_policy_conditions
+from keystead.core.operations.conditions import ConditionInputs, get_condition_keys_for_setting_policy
 from keystead.core.operations.context import (
     ActionOnResource,
     OperationContext,
@@ -74,7 +74,7 @@ def validate_key_policy(
         "kms:PutKeyPolicy",
         key.metadata.arn,
         key,
-        lambda: get_put_policy_conditions(ConditionInputs(context.claims, next_request, (key,), 0)),
+        lambda: get_condition_keys_for_setting_policy(ConditionInputs(context.claims, next_request, (key,), 0)),
     )
     return context.authorizer.validate_policy(context, access, policy, bypass_lockout_check=bool(bypass))
 

@@ -18,7 +18,7 @@ _ALLOWED_PUNCTUATION: Final = "_.:/=+-@"
 
 def validate_tags(tags: Sequence[shapes.Tag]) -> tuple[KeyTag, ...]:
     """Validate and return a request's tags; raises TagException for too many, duplicate, invalid or reserved tags."""
-    _require_tag_count(tags)  # first, because it is cheap
+    _reject_too_many_tags(tags)  # first, because it is cheap
     _require_not_reserved(tag.tag_key for tag in tags)
     if not all(_is_valid_tag_character(character) for tag in tags for character in tag.tag_key + tag.tag_value):
         raise ServiceError("TagException", "Invalid tag")
@@ -34,7 +34,7 @@ def tag_resource(
     (key,) = keys
     added = {tag.key: tag for tag in validate_tags(request.tags)}
     merged = {tag.key: tag for tag in decode_tags(key.get_attachment(TAGS_ATTACHMENT))} | added
-    _require_tag_count(merged)
+    _reject_too_many_tags(merged)
     return _change_tags(context, key, tuple(merged.values()))
 
 
@@ -81,6 +81,6 @@ def _require_not_reserved(keys: Iterable[str]) -> None:
         raise ServiceError("TagException", "Tags beginning with aws: are reserved")
 
 
-def _require_tag_count(tags: Sized) -> None:
+def _reject_too_many_tags(tags: Sized) -> None:
     if len(tags) > MAX_TAGS:
         raise ServiceError("TagException", "Too many tags")

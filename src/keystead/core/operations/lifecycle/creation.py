@@ -5,7 +5,7 @@ from msgspec.structs import replace
 from keystead.core.keys.attachments import encode_tags
 from keystead.core.keys.description import describe_key_metadata
 from keystead.core.keys.metadata import (
-    DOMAIN_HSM_STORE_ID,
+    BUILT_IN_KEY_STORE_ID,
     EXTERNAL_ORIGIN,
     KEY_STORE_ORIGINS,
     BackingKey,
@@ -47,7 +47,7 @@ from keystead.core.protocols.proof import Claims
 from keystead.errors import FormatError, ServiceError
 from keystead.identifiers import AccountId, KeyId, Region, format_key_id
 from keystead.primitives.digest import hash_with_label
-from keystead.primitives.labels import Label
+from keystead.primitives.labels import DomainSeparationLabel
 
 _EXTERNAL_KEY_STORE_ORIGIN: shapes.OriginType = "EXTERNAL_KEY_STORE"
 
@@ -83,8 +83,8 @@ def create_backing_key(
     """
     if request.custom_key_store_id is None:
         return None
-    if request.custom_key_store_id == DOMAIN_HSM_STORE_ID:
-        return _build_domain_hsm_key(context, metadata)
+    if request.custom_key_store_id == BUILT_IN_KEY_STORE_ID:
+        return _assign_key_to_built_in_key_store(context, metadata)
     action = KeyStoreAction(
         task="place",
         account=context.account,
@@ -101,7 +101,7 @@ def create_backing_key(
     return backing_key
 
 
-def _build_domain_hsm_key(context: OperationContext, metadata: KeyMetadata) -> BackingKey:
+def _assign_key_to_built_in_key_store(context: OperationContext, metadata: KeyMetadata) -> BackingKey:
     """Return the backing key for a key in the domain's own hardware security modules; raises ServiceError."""
     if metadata.origin == _EXTERNAL_KEY_STORE_ORIGIN:
         raise ServiceError("ValidationException", "Origin must be AWS_CLOUDHSM for a key in this key store.")
@@ -110,7 +110,7 @@ def _build_domain_hsm_key(context: OperationContext, metadata: KeyMetadata) -> B
             "CustomKeyStoreNotFoundException",
             "This key store is available only if every security module keeps its domain keys in an HSM.",
         )
-    return BackingKey(store=DOMAIN_HSM_STORE_ID, key=metadata.key_id)
+    return BackingKey(store=BUILT_IN_KEY_STORE_ID, key=metadata.key_id)
 
 
 def create_key(
@@ -145,10 +145,10 @@ def create_key(
     tokens: tuple[KeyTokenChange, ...] = ()
     public_key = b""
     if origin != EXTERNAL_ORIGIN:
-        new = context.vault.generate_key_token(metadata, 1)
+        new = context.vault.generate_encrypted_key_material(metadata, 1)
         metadata = replace(metadata, versions=(build_key_version(new, context.now, "CREATED"),))
         tokens, public_key = (new.change,), new.public_key
-    attachments = drop_empty_attachments(
+    attachments = omit_empty_values(
         {POLICY_ATTACHMENT: policy.text.encode(), TAGS_ATTACHMENT: tags, PUBLIC_KEY_ATTACHMENT: public_key}
     )
     change = write_metadata(context.vault, metadata, tokens=tokens, attachments=attachments)
@@ -157,7 +157,7 @@ def create_key(
     )
 
 
-def drop_empty_attachments(attachments: dict[str, bytes]) -> dict[str, bytes]:
+def omit_empty_values(attachments: dict[str, bytes]) -> dict[str, bytes]:
     """Return a new key's attachments (policy, tags, public key) without those that are empty."""
     return {kind: content for kind, content in attachments.items() if content}
 
@@ -181,7 +181,7 @@ def derive_key_id(account: AccountId, region: Region, proof: Claims, *, multi_re
     The id starts with the time at which the request was authenticated, so new keys are adjacent in the database index,
     however many keys there are.
     """
-    digest = hash_with_label(Label.KEY_ID, account.encode(), region.encode(), proof.id)
+    digest = hash_with_label(DomainSeparationLabel.KEY_ID, account.encode(), region.encode(), proof.id)
     raw = bytearray(proof.issued.to_bytes(6, "big") + digest[:10])
     if not multi_region:
         raw[6] = raw[6] & 0x0F | 0x70

@@ -10,12 +10,12 @@ from keystead.core.keys.metadata import PENDING_VERSION_NUMBER, KeyMetadata, Key
 from keystead.core.keys.record import PUBLIC_KEY_ATTACHMENT, KeyChange, KeyTransaction, VerifiedKeyRecord
 from keystead.core.keys.specs import SYMMETRIC_DEFAULT, get_material_kind
 from keystead.core.keys.states import get_effective_state
-from keystead.core.keys.vault import ImportToken, NewKeyToken, PlaintextMaterial
+from keystead.core.keys.vault import ImportToken, NewEncryptedKeyMaterial, PlaintextMaterial
 from keystead.core.keys.versions import build_key_version
 from keystead.core.operations.context import OperationContext, OperationResult, build_key_change
 from keystead.core.operations.preconditions import require_imported_origin
 from keystead.core.protocols.aws_json import shapes
-from keystead.core.tokens.import_token import IMPORT_TOKEN_LIFETIME_MS, ImportClaims
+from keystead.core.tokens.import_token import IMPORT_TOKEN_LIFETIME_MS, KeyImportParameters
 from keystead.errors import FormatError, RetiredKey, SealError, ServiceError
 
 MAX_MATERIAL_VALIDITY_MS: Final = 365 * 86_400_000
@@ -35,7 +35,7 @@ def get_parameters_for_import(
     """Create a wrapping key, and an import token that any module of the domain can open for a day."""
     (key,) = keys
     require_imported_origin(key.metadata)
-    claims = _build_import_claims(key.metadata, request, context.now + IMPORT_TOKEN_LIFETIME_MS)
+    claims = _build_import_token_fields(key.metadata, request, context.now + IMPORT_TOKEN_LIFETIME_MS)
     wrapping = context.vault.generate_wrapping_key(key.metadata, claims)
     return OperationResult(
         shapes.GetParametersForImportResponse(
@@ -60,7 +60,7 @@ def import_key_material(
     require_imported_origin(key.metadata)
     expires = _validate_expiry(request, context.now)
     if key.metadata.spec != SYMMETRIC_DEFAULT and (
-        request.import_type or request.key_material_id or _has_description(request)
+        request.import_type or request.key_material_id or _has_key_material_description(request)
     ):
         raise _build_unsupported_error(
             f"ImportType, KeyMaterialId and KeyMaterialDescription are not valid for {key.metadata.spec}."
@@ -102,9 +102,9 @@ def get_expiration_model(request: shapes.ImportKeyMaterialRequest) -> shapes.Exp
     return request.expiration_model or KEY_MATERIAL_EXPIRES
 
 
-def _build_import_claims(
+def _build_import_token_fields(
     metadata: KeyMetadata, request: shapes.GetParametersForImportRequest, expires: int
-) -> ImportClaims:
+) -> KeyImportParameters:
     """Return the wrapping key spec, algorithm and expiry to store in the import token.
 
     Raises UnsupportedOperationException if the algorithm and key specs cannot be combined.
@@ -120,7 +120,7 @@ def _build_import_claims(
                 raise _build_unsupported_error(
                     f"WrappingAlgorithm {algorithm} with {spec} is not valid for key spec {metadata.spec}."
                 )
-            return ImportClaims(spec, algorithm, expires)
+            return KeyImportParameters(spec, algorithm, expires)
 
 
 def _validate_expiry(request: shapes.ImportKeyMaterialRequest, now: int) -> int:
@@ -210,7 +210,7 @@ def _choose_new_version_number(metadata: KeyMetadata, before: KeyVersion | None,
 
 def _build_imported_version(
     before: KeyVersion | None,
-    new: NewKeyToken,
+    new: NewEncryptedKeyMaterial,
     number: int,
     request: shapes.ImportKeyMaterialRequest,
     expires: int,
@@ -227,7 +227,7 @@ def _build_imported_version(
 
 
 def _build_import_change(
-    context: OperationContext, key: VerifiedKeyRecord, version: KeyVersion, new: NewKeyToken
+    context: OperationContext, key: VerifiedKeyRecord, version: KeyVersion, new: NewEncryptedKeyMaterial
 ) -> KeyChange:
     fields = insert_version(key.metadata, version)
     if get_effective_state(key.metadata, context.now) == "PendingImport":
@@ -248,7 +248,7 @@ def _find_material_to_delete(
     raise ServiceError("NotFoundException", f"Key material {request.key_material_id} does not exist in {metadata.arn}.")
 
 
-def _has_description(request: shapes.ImportKeyMaterialRequest) -> bool:
+def _has_key_material_description(request: shapes.ImportKeyMaterialRequest) -> bool:
     return request.key_material_description is not None
 
 

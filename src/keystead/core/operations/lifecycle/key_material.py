@@ -3,16 +3,16 @@
 from keystead.core.domain.state import DomainState
 from keystead.core.keys.description import to_api_timestamp
 from keystead.core.keys.imported import remove_material
-from keystead.core.keys.metadata import KeyMetadata, KeyVersion, OldKeyVersionLastUse
+from keystead.core.keys.metadata import KeyMetadata, KeyVersion, LastUseOfKeyVersion
 from keystead.core.keys.record import KeyTransaction, VerifiedKeyRecord
 from keystead.core.keys.shredding import (
     AWS_KMS_ORIGIN,
     are_domain_keys_destroyed,
     find_domain_keys_that_sealed_material,
-    find_module_keys_with_access,
+    find_recipients_of_domain_keys,
 )
 from keystead.core.operations.context import OperationContext, OperationResult, build_key_change
-from keystead.core.operations.lifecycle.named_material import get_material_names
+from keystead.core.operations.lifecycle.named_material import get_name_and_id_of_material
 from keystead.core.operations.paging import paginate
 from keystead.core.protocols.aws_json import extension
 from keystead.core.request_ids import format_request_id
@@ -56,7 +56,12 @@ def end_key_material(
     (key,) = keys
     metadata = key.metadata
     version = next(
-        (candidate for candidate in metadata.versions if request.key_material_id in get_material_names(candidate)), None
+        (
+            candidate
+            for candidate in metadata.versions
+            if request.key_material_id in get_name_and_id_of_material(candidate)
+        ),
+        None,
     )
     if version is None:
         raise ServiceError("NotFoundException", f"{metadata.arn} has no key material {request.key_material_id}.")
@@ -98,7 +103,7 @@ def _check_material_safe_to_destroy(
 
 
 def _build_material_entry(
-    domain: DomainState, metadata: KeyMetadata, version: KeyVersion, use: OldKeyVersionLastUse | None
+    domain: DomainState, metadata: KeyMetadata, version: KeyVersion, use: LastUseOfKeyVersion | None
 ) -> extension.KeyMaterialEntry:
     return extension.KeyMaterialEntry(
         key_material_id=version.material_id.hex(),
@@ -117,6 +122,6 @@ def _get_material_status(domain: DomainState, metadata: KeyMetadata, version: Ke
     domain_keys = find_domain_keys_that_sealed_material(metadata, version, domain, DomainKeyId(version.removed_from))
     return (
         "END_COMPLETE"
-        if are_domain_keys_destroyed(domain_keys, find_module_keys_with_access(domain, domain_keys))
+        if are_domain_keys_destroyed(domain_keys, find_recipients_of_domain_keys(domain, domain_keys))
         else "END_PENDING"
     )

@@ -13,7 +13,7 @@ from keystead.core.keys.description import to_api_timestamp
 from keystead.core.keys.metadata import (
     LAST_USED_RESOLUTION_MS,
     KeyMetadata,
-    OldKeyVersionLastUse,
+    LastUseOfKeyVersion,
     get_required_format_level,
 )
 from keystead.core.keys.next_state import build_next_state
@@ -25,7 +25,7 @@ from keystead.errors import NeedsHigherLevel, NotReady
 
 USAGE_TRACKED_OPERATIONS: Final[frozenset[str]] = frozenset(get_args(shapes.KeyLastUsageTrackingOperation))
 """Operations that count as uses of a key."""
-_PER_VERSION_USAGE_MIN_FORMAT_LEVEL: Final = 2
+_MIN_FORMAT_LEVEL_TO_TRACK_KEY_VERSIONS: Final = 2
 """The format level needed to record the uses of older versions."""
 
 
@@ -55,7 +55,7 @@ def record_last_use(
     one of its older key versions whose own last-used time needs updating. ``result`` may create other keys, but must
     not change any of ``keys``.
     """
-    if len(keys) == 1 and not result.old_versions and not _is_stale(context, keys[0].metadata.used):
+    if len(keys) == 1 and not result.old_versions and not _is_last_used_time_outdated(context, keys[0].metadata.used):
         return result  # nearly every request
     # By id, because a request may name one key twice.
     changes = [
@@ -63,8 +63,8 @@ def record_last_use(
             context.vault, key, used=context.now, used_for=operation, used_by=context.claims.id, **old_uses
         )
         for key in {key.metadata.key_id: key for key in keys}.values()
-        if (old_uses := _build_older_version_usage_fields(operation, context, key.metadata, result))
-        or _is_stale(context, key.metadata.used)
+        if (old_uses := _update_last_use_of_key_versions(operation, context, key.metadata, result))
+        or _is_last_used_time_outdated(context, key.metadata.used)
     ]
     if not changes:
         return result
@@ -72,11 +72,11 @@ def record_last_use(
     return structs.replace(result, change=KeyTransaction((*before.keys, *changes), before.aliases))
 
 
-def _is_stale(context: OperationContext, used: int) -> bool:
+def _is_last_used_time_outdated(context: OperationContext, used: int) -> bool:
     return context.now - used >= LAST_USED_RESOLUTION_MS
 
 
-def _build_older_version_usage_fields(
+def _update_last_use_of_key_versions(
     operation: str, context: OperationContext, metadata: KeyMetadata, result: OperationResult
 ) -> dict[str, Any]:
     """Return the metadata change that records that this request used key versions other than the newest.
@@ -88,22 +88,24 @@ def _build_older_version_usage_fields(
     known = {use.version: use for use in metadata.old_uses}
     recorded = dict(known)
     for key_id, version in result.old_versions:
-        if key_id == metadata.key_id and (version not in known or _is_stale(context, known[version].used)):
-            recorded[version] = OldKeyVersionLastUse(version, context.now, operation, context.claims.id)  # type: ignore[arg-type]
-    if recorded == known or not _can_record_older_version_usage(context, metadata):
+        if key_id == metadata.key_id and (
+            version not in known or _is_last_used_time_outdated(context, known[version].used)
+        ):
+            recorded[version] = LastUseOfKeyVersion(version, context.now, operation, context.claims.id)  # type: ignore[arg-type]
+    if recorded == known or not _can_store_last_use_per_version(context, metadata):
         return {}
     return {"old_uses": tuple([use for _, use in sorted(recorded.items())])}
 
 
-def _can_record_older_version_usage(context: OperationContext, metadata: KeyMetadata) -> bool:
+def _can_store_last_use_per_version(context: OperationContext, metadata: KeyMetadata) -> bool:
     """Whether the data formats that may currently be written can store last-use times of older key versions.
 
     If they cannot, the time is not recorded, but the request must still succeed.
     """
-    if get_required_format_level(metadata) >= _PER_VERSION_USAGE_MIN_FORMAT_LEVEL:
+    if get_required_format_level(metadata) >= _MIN_FORMAT_LEVEL_TO_TRACK_KEY_VERSIONS:
         return True
     with suppress(NeedsHigherLevel, NotReady):
-        context.vault.require_format_level(_PER_VERSION_USAGE_MIN_FORMAT_LEVEL)
+        context.vault.require_format_level(_MIN_FORMAT_LEVEL_TO_TRACK_KEY_VERSIONS)
         return True
     return False
 

@@ -26,7 +26,7 @@ from keystead.core.operations.access.policies import validate_key_policy
 from keystead.core.operations.context import OperationContext, OperationResult, build_record_after_change
 from keystead.core.operations.lifecycle.last_usage import record_last_use
 from keystead.core.operations.lifecycle.rotation import build_rotation_change
-from keystead.core.operations.lookup import KeyLookup, OptionalKeyLookup, RequiredKeysLookup
+from keystead.core.operations.lookup import KeyLookup, KeysThatMustExist, KeyToLoadIfPresent
 from keystead.core.operations.operation import Operation, perform_without_usage_tracking
 from keystead.core.operations.preconditions import build_missing_member_error, build_validation_error
 from keystead.core.operations.references import ALIAS_PREFIX, AliasReference, expand_key_name, parse_key_reference
@@ -49,7 +49,7 @@ class NewMaterialRequest(Shape, frozen=True, kw_only=True):
     key_material_id: str | None
 
 
-def encrypt_with_named_material(
+def encrypt_with_chosen_key_version(
     encrypt: Operation,
     rotate: Operation,
     context: OperationContext,
@@ -72,14 +72,14 @@ def encrypt_with_named_material(
     if _uses_current_material(key.metadata, request):
         return record_last_use(encrypt.name, context, keys, _build_encrypt_result(result, key.metadata))
     material = NewMaterialRequest(key_id=kms_request.key_id, key_material_id=request.key_material_id)
-    change = _get_change(perform_without_usage_tracking(rotate, context, material, keys))
+    change = _get_transaction_from_result(perform_without_usage_tracking(rotate, context, material, keys))
     renewed = build_record_after_change(context, change, key)
     return _build_encrypt_result(
         perform_without_usage_tracking(encrypt, context, kms_request, (renewed,)), renewed.metadata, change
     )
 
 
-def create_named_key(
+def create_key_or_add_version(
     create: Operation,
     check_alias: Operation,
     rotate: Operation,
@@ -96,13 +96,15 @@ def create_named_key(
         metadata = keys[0].metadata
         material = NewMaterialRequest(key_id=alias, key_material_id=request.key_material_id)
         # First, so that a caller without permission learns nothing of the key.
-        change = _get_change(perform_without_usage_tracking(rotate, context, material, keys))
+        change = _get_transaction_from_result(perform_without_usage_tracking(rotate, context, material, keys))
         if request.policy is not None:
-            _require_same_policy(context, keys[0], request.policy, alias)
-        if request.key_material_id in get_material_names(metadata.newest_version):  # a retry after a lost response
+            _require_key_has_requested_policy(context, keys[0], request.policy, alias)
+        if request.key_material_id in get_name_and_id_of_material(
+            metadata.newest_version
+        ):  # a retry after a lost response
             return OperationResult(_build_create_response(metadata))
         if request.key_material_id and _has_material(metadata, request.key_material_id):
-            raise _build_superseded_error(metadata, request.key_material_id)
+            raise _build_outdated_material_error(metadata, request.key_material_id)
         return OperationResult(
             _build_create_response(build_record_after_change(context, change, keys[0]).metadata), change
         )
@@ -112,7 +114,9 @@ def create_named_key(
     return OperationResult(_build_create_response(build_record_after_change(context, creation).metadata), creation)
 
 
-def _require_same_policy(context: OperationContext, key: VerifiedKeyRecord, policy: str, alias: AliasName) -> None:
+def _require_key_has_requested_policy(
+    context: OperationContext, key: VerifiedKeyRecord, policy: str, alias: AliasName
+) -> None:
     """Raise AlreadyExistsException unless the existing key has the same policy as the request.
 
     The key must also require request signatures from the same public keys that the policy lists. This stops name
@@ -149,9 +153,9 @@ def create_with_alias(
     ReKey passes two more arguments. ``successor_of`` is the old key: the new key will require request signatures from
     the same public keys. ``inherited`` holds the old key's policy, which replaces the new key's own.
     """
-    if not context.claims.is_forwarded:
+    if not context.claims.is_made_via_service:
         require_not_reserved(alias)
-    (creation,) = _get_change(perform_without_usage_tracking(create, context, request, ())).keys
+    (creation,) = _get_transaction_from_result(perform_without_usage_tracking(create, context, request, ())).keys
     metadata = build_record_after_change(context, KeyTransaction((creation,))).metadata
     version = replace(metadata.newest_version, description=material)
     metadata = replace(metadata, versions=(version,))
@@ -172,34 +176,34 @@ def create_with_alias(
     )
 
 
-def plan_encrypt_lookup(
+def identify_encryption_key(
     request: extension.DesignatedEncryptRequest, account: AccountId, region: Region
-) -> RequiredKeysLookup:
+) -> KeysThatMustExist:
     """Return which key to load for Keystead.Encrypt.
 
     Raises ValidationException if the request has no key ID and the caller has no default key.
     """
     if request.key_id is None:
         raise build_missing_member_error("keyId")
-    return RequiredKeysLookup(
+    return KeysThatMustExist(
         (KeyLookup(parse_key_reference(expand_key_name(request.key_id), account, region), "newest"),)
     )
 
 
-def plan_named_key_lookup(
+def identify_existing_key_by_alias(
     request: extension.CreateNamedKeyRequest, account: AccountId, region: Region
-) -> OptionalKeyLookup:
+) -> KeyToLoadIfPresent:
     """Return which key to load for Keystead.CreateKey: the one whose alias is the requested name. It may not exist."""
-    return OptionalKeyLookup(AliasReference(account, region, AliasName(f"{ALIAS_PREFIX}{request.key_id}")))
+    return KeyToLoadIfPresent(AliasReference(account, region, AliasName(f"{ALIAS_PREFIX}{request.key_id}")))
 
 
-def _get_change(result: OperationResult) -> KeyTransaction:
+def _get_transaction_from_result(result: OperationResult) -> KeyTransaction:
     return result.change or KeyTransaction(())
 
 
 def _build_create_response(metadata: KeyMetadata) -> extension.CreateNamedKeyResponse:
     return extension.CreateNamedKeyResponse(
-        key_id=metadata.arn, key_material_id=get_material_names(metadata.newest_version)[0]
+        key_id=metadata.arn, key_material_id=get_name_and_id_of_material(metadata.newest_version)[0]
     )
 
 
@@ -223,10 +227,10 @@ def _uses_current_material(metadata: KeyMetadata, request: extension.DesignatedE
     newest. Also raises NotFoundException and ValidationException.
     """
     requested, newest = request.key_material_id, metadata.newest_version
-    if requested is None or requested in get_material_names(newest):
+    if requested is None or requested in get_name_and_id_of_material(newest):
         return True
     if _has_material(metadata, requested):
-        raise _build_superseded_error(metadata, requested)
+        raise _build_outdated_material_error(metadata, requested)
     if request.current_key_material_id is None:
         raise ServiceError(
             "NotFoundException",
@@ -234,8 +238,8 @@ def _uses_current_material(metadata: KeyMetadata, request: extension.DesignatedE
             "To create it, repeat the request with CurrentKeyMaterialId set to the ID of the key's current material.",
         )
     _reject_reserved_name(requested)
-    if request.current_key_material_id not in get_material_names(newest):
-        raise _build_superseded_error(metadata, request.current_key_material_id)
+    if request.current_key_material_id not in get_name_and_id_of_material(newest):
+        raise _build_outdated_material_error(metadata, request.current_key_material_id)
     return False
 
 
@@ -245,18 +249,18 @@ def _reject_reserved_name(name: str | None) -> None:
         raise build_validation_error("Names of 64 hexadecimal digits are reserved for key material IDs")
 
 
-def get_material_names(version: KeyVersion) -> tuple[str, ...]:
+def get_name_and_id_of_material(version: KeyVersion) -> tuple[str, ...]:
     """Return the name that a caller gave a version's material, if any, followed by the material's id."""
     identifier = version.material_id.hex()
     return (version.description, identifier) if version.description else (identifier,)
 
 
 def _has_material(metadata: KeyMetadata, name: str) -> bool:
-    return any(name in get_material_names(version) for version in metadata.versions)
+    return any(name in get_name_and_id_of_material(version) for version in metadata.versions)
 
 
-def _build_superseded_error(metadata: KeyMetadata, requested: str) -> ServiceError:
-    newest = get_material_names(metadata.newest_version)[0]
+def _build_outdated_material_error(metadata: KeyMetadata, requested: str) -> ServiceError:
+    newest = get_name_and_id_of_material(metadata.newest_version)[0]
     return ServiceError(
         MATERIAL_SUPERSEDED_ERROR,
         f"Key material {requested} of {metadata.arn} is not current. The current key material is {newest}.",
@@ -269,6 +273,6 @@ def _build_encrypt_result(
     response = extension.DesignatedEncryptResponse(
         ciphertext_blob=getattr(result.response, "ciphertext_blob", b""),
         key_id=metadata.arn,
-        key_material_id=get_material_names(metadata.newest_version)[0],
+        key_material_id=get_name_and_id_of_material(metadata.newest_version)[0],
     )
     return OperationResult(response, change)

@@ -28,8 +28,8 @@ from keystead.core.operations.context import (
     add_replay_protection_entry,
     build_key_change,
 )
-from keystead.core.operations.lifecycle.creation import drop_empty_attachments, get_initial_policy
-from keystead.core.operations.lookup import KeyLookup, OptionalKeyLookup, RequiredKeysLookup
+from keystead.core.operations.lifecycle.creation import get_initial_policy, omit_empty_values
+from keystead.core.operations.lookup import KeyLookup, KeysThatMustExist, KeyToLoadIfPresent
 from keystead.core.operations.operation import Operation, perform_without_usage_tracking
 from keystead.core.operations.preconditions import require_primary
 from keystead.core.operations.references import KEY_RESOURCE_PREFIX, KeyIdReference, parse_key_id_reference
@@ -37,7 +37,11 @@ from keystead.core.operations.signers import require_same_signers, require_signa
 from keystead.core.protocols.aws_json import shapes
 from keystead.core.replication.applying import build_replicated_version
 from keystead.core.replication.message import AuthorizedRequest, VerifiedMessage, compute_request_digest
-from keystead.core.replication.shared import MultiRegionSharedProperties, have_same_versions, lacks_versions
+from keystead.core.replication.shared import (
+    MultiRegionSharedProperties,
+    are_key_versions_identical,
+    lacks_latest_key_versions,
+)
 from keystead.errors import NotPinned, RecordError, ServiceError
 from keystead.identifiers import AccountId, Region, parse_arn
 
@@ -71,11 +75,11 @@ def start_replicate_key(
     return replace(message, change=KeyTransaction((build_key_change(context, key, multi_region=offered),)))
 
 
-def plan_former_replica_lookup(
+def identify_replica_to_replace(
     request: shapes.ReplicateKeyRequest, account: AccountId, region: Region
-) -> OptionalKeyLookup:
+) -> KeyToLoadIfPresent:
     """Return which key to load in the new replica's region: an earlier replica of the key, which may not exist."""
-    return OptionalKeyLookup(_parse_related_key(request.key_id, account, region))
+    return KeyToLoadIfPresent(_parse_related_key(request.key_id, account, region))
 
 
 def make_replica(
@@ -112,11 +116,11 @@ def _build_create_key_request(
     )
 
 
-def plan_related_key_lookup(
+def identify_replica_to_promote(
     request: shapes.UpdatePrimaryRegionRequest, account: AccountId, region: Region
-) -> RequiredKeysLookup:
+) -> KeysThatMustExist:
     """Return which key to load for UpdatePrimaryRegion in the new primary region: that region's copy of the key."""
-    return RequiredKeysLookup((KeyLookup(_parse_related_key(request.key_id, account, region), "none"),))
+    return KeysThatMustExist((KeyLookup(_parse_related_key(request.key_id, account, region), "none"),))
 
 
 def update_primary_region(
@@ -143,11 +147,11 @@ def update_primary_region(
         shared = replication_message.contents.shared
     is_primary_there = shared.primary == region
     is_in_sync = (
-        have_same_versions(metadata.versions, shared.versions)
+        are_key_versions_identical(metadata.versions, shared.versions)
         if is_primary_there
         else shared.edition == related.edition
     )
-    if not is_in_sync and not lacks_versions(metadata.versions, shared.versions):
+    if not is_in_sync and not lacks_latest_key_versions(metadata.versions, shared.versions):
         raise ServiceError("KMSInvalidStateException", f"{metadata.arn} is updating.")
     replicas = tuple(sorted({*related.replicas, metadata.region} - {region}))
     # If the other key is already the primary, it has a newer revision (edition) of the shared state. Keep the old
@@ -235,7 +239,7 @@ def _create_replica(
         pending=pending_versions[0][0] if pending_versions else None,
     )
     tokens = tuple([token for _, token in (*versions, *pending_versions) if token])
-    attachments = drop_empty_attachments(
+    attachments = omit_empty_values(
         {POLICY_ATTACHMENT: policy.text.encode(), TAGS_ATTACHMENT: tags, PUBLIC_KEY_ATTACHMENT: contents.public_key}
     )
     if former is None:

@@ -2,7 +2,7 @@
 
 from typing import Any, Final
 
-from keystead.core.keys.description import build_expiration_members, to_api_timestamp
+from keystead.core.keys.description import describe_material_expiration, to_api_timestamp
 from keystead.core.keys.imported import remove_expired_material
 from keystead.core.keys.metadata import EXTERNAL_ORIGIN, PENDING_VERSION_NUMBER, KeyMetadata, KeyVersion
 from keystead.core.keys.record import KeyChange, KeyTransaction, VerifiedKeyRecord
@@ -151,7 +151,7 @@ def get_key_rotation_status(
     """
     (key,) = keys
     metadata = key.metadata
-    preconditions.require_no_key_store(metadata)
+    preconditions.reject_key_in_custom_key_store(metadata)
     if get_effective_state(metadata, context.now) == "PendingImport":
         preconditions.require_auto_rotation_supported(metadata)
     enabled = metadata.rotation_period > 0 and metadata.state not in {"PendingDeletion", "PendingReplicaDeletion"}
@@ -184,7 +184,7 @@ def _build_rotation_entry(metadata: KeyMetadata, version: KeyVersion) -> shapes.
         key_material_state=_get_material_state(metadata, version),
         rotation_date=None if kind is None else to_api_timestamp(version.created),
         rotation_type=kind,
-        **_build_import_members(metadata, version),
+        **_describe_imported_material(metadata, version),
     )
 
 
@@ -196,11 +196,11 @@ def _get_material_state(metadata: KeyMetadata, version: KeyVersion) -> shapes.Ke
     return "CURRENT" if version is metadata.newest_version else "NON_CURRENT"
 
 
-def _build_import_members(metadata: KeyMetadata, version: KeyVersion) -> dict[str, Any]:
+def _describe_imported_material(metadata: KeyMetadata, version: KeyVersion) -> dict[str, Any]:
     """Return the response members that describe imported material."""
     if metadata.origin != EXTERNAL_ORIGIN:
         return {}
-    members = build_expiration_members(version.expires) if version.has_material else {}
+    members = describe_material_expiration(version.expires) if version.has_material else {}
     return members | {
         "import_state": "IMPORTED" if version.has_material else "PENDING_IMPORT",
         "key_material_description": version.description or None,

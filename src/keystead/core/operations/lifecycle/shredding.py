@@ -42,10 +42,10 @@ def shred_key(
     response = extension.ShredKeyResponse(
         key_id=key.metadata.arn, shredding_status="SHRED_PENDING", marked_date=to_api_timestamp(marked)
     )
-    return OperationResult(response, None if key.metadata.shredded else build_shred_change(context, key, marked))
+    return OperationResult(response, None if key.metadata.shredded else mark_key_for_shredding(context, key, marked))
 
 
-def build_shred_change(context: OperationContext, key: VerifiedKeyRecord, marked: int) -> KeyTransaction:
+def mark_key_for_shredding(context: OperationContext, key: VerifiedKeyRecord, marked: int) -> KeyTransaction:
     """Return the change that shreds a key. It deletes aliases and grants; the metadata stays as a tombstone."""
     change = build_key_change(
         context, key, attachments=build_empty_aliases_and_grants(key.metadata), **build_shredded_key_fields(marked)
@@ -99,7 +99,7 @@ def describe_shredding(
     """
     (key,) = keys
     metadata = key.metadata
-    progress = compute_shredding_progress(metadata, key.get_token_domain_keys(), context.domain)
+    progress = compute_shredding_progress(metadata, key.get_domain_keys_by_version(), context.domain)
     return OperationResult(
         extension.DescribeShreddingResponse(
             key_id=metadata.arn,
@@ -114,7 +114,7 @@ def describe_shredding(
             awaited_region=progress.awaited_region,
             given_up_region=progress.given_up_region,
             holders=[describe_domain_key_holder(holder) for holder in progress.holders],
-            **_build_rule_and_due_date_fields(metadata),
+            **_describe_scheduled_shredding(metadata),
         )
     )
 
@@ -125,7 +125,7 @@ def _require_no_replicas(metadata: KeyMetadata) -> None:
         raise ServiceError("KMSInvalidStateException", f"{metadata.arn} has replica keys.")
 
 
-def _build_rule_and_due_date_fields(metadata: KeyMetadata) -> dict[str, Any]:
+def _describe_scheduled_shredding(metadata: KeyMetadata) -> dict[str, Any]:
     """Return the response members for the key's shredding rule and due date."""
     members: dict[str, Any] = (
         {"due_date": to_api_timestamp(get_destruction_date(metadata))} if get_destruction_date(metadata) else {}

@@ -10,8 +10,13 @@ from msgspec.structs import replace
 
 from keystead.core.domain.state import DomainKeyEntry
 from keystead.core.keys.description import to_api_timestamp
-from keystead.core.keys.metadata import HANDOVER_CONFIRMED_MARKER, HANDOVER_STARTED_MARKER, KeyMetadata, Suspension
-from keystead.core.keys.next_state import build_token_digest_fields
+from keystead.core.keys.metadata import (
+    MATERIAL_ONLY_WITH_OWNER_MARKER,
+    MATERIAL_SENT_TO_OWNER_MARKER,
+    KeyMetadata,
+    Suspension,
+)
+from keystead.core.keys.next_state import update_digests_of_wrapped_material
 from keystead.core.keys.record import KeyTokenChange, KeyTransaction, VerifiedKeyRecord
 from keystead.core.keys.shredding import compute_suspension_progress, require_suspendable
 from keystead.core.keys.states import get_effective_state
@@ -49,7 +54,7 @@ def suspend_key(
         key,
         tokens=locked.tokens,
         suspended=suspended,
-        **build_token_digest_fields(key.metadata, locked.tokens),
+        **update_digests_of_wrapped_material(key.metadata, locked.tokens),
     )
     return OperationResult(
         _build_suspend_response(context, replace(key.metadata, suspended=suspended), suspended),
@@ -76,19 +81,19 @@ def hand_over_key(
     """
     (key,) = keys
     suspended = key.metadata.suspended
-    if suspended is not None and suspended.lock == HANDOVER_STARTED_MARKER:
-        sealed_key = context.vault.handover.recompute_sealed_key(key)
+    if suspended is not None and suspended.lock == MATERIAL_SENT_TO_OWNER_MARKER:
+        sealed_key = context.vault.key_handover_service.reproduce_material_sent_to_owner(key)
         # The sealed key differs from the first one if a version's material was destroyed or discarded in the meantime.
         suspended = replace(suspended, holder=sha256(sealed_key))
         change = build_key_change(context, key, suspended=suspended)
     else:
         require_suspendable(key.metadata)
-        sealed_key, tokens = structs.astuple(context.vault.handover.encrypt_material_for_owner(key))
+        sealed_key, tokens = structs.astuple(context.vault.key_handover_service.encrypt_material_for_owner(key))
         suspended = Suspension(
-            context.now, sha256(sealed_key), HANDOVER_STARTED_MARKER, context.vault.newest_domain_key
+            context.now, sha256(sealed_key), MATERIAL_SENT_TO_OWNER_MARKER, context.vault.newest_domain_key
         )
         change = build_key_change(
-            context, key, tokens=tokens, suspended=suspended, **build_token_digest_fields(key.metadata, tokens)
+            context, key, tokens=tokens, suspended=suspended, **update_digests_of_wrapped_material(key.metadata, tokens)
         )
     response = extension.HandOverKeyResponse(
         key_id=key.metadata.arn,
@@ -99,7 +104,7 @@ def hand_over_key(
     return OperationResult(response, KeyTransaction((change,)))
 
 
-def confirm_handover(
+def confirm_owner_has_key_material(
     context: OperationContext, request: extension.ConfirmHandoverRequest, keys: tuple[VerifiedKeyRecord, ...]
 ) -> OperationResult:
     """Delete Keystead's copy of the encrypted key material that HandOverKey returned to the key's owner.
@@ -121,10 +126,10 @@ def confirm_handover(
             "Call HandOverKey again to get the current SealedKey"
         )
     change = None
-    if suspended.lock == HANDOVER_STARTED_MARKER:
-        tokens = context.vault.handover.discard_sealed_key(key)
-        suspended = replace(suspended, lock=HANDOVER_CONFIRMED_MARKER, domain_key=context.vault.newest_domain_key)
-        fields = build_token_digest_fields(key.metadata, tokens)
+    if suspended.lock == MATERIAL_SENT_TO_OWNER_MARKER:
+        tokens = context.vault.key_handover_service.discard_material_sent_to_owner(key)
+        suspended = replace(suspended, lock=MATERIAL_ONLY_WITH_OWNER_MARKER, domain_key=context.vault.newest_domain_key)
+        fields = update_digests_of_wrapped_material(key.metadata, tokens)
         change = KeyTransaction((build_key_change(context, key, tokens=tokens, suspended=suspended, **fields),))
     return OperationResult(
         _build_suspend_response(context, replace(key.metadata, suspended=suspended), suspended), change
@@ -139,25 +144,25 @@ def reinstate_key(
     if key.metadata.suspended is None:
         raise ServiceError("KMSInvalidStateException", f"{key.metadata.arn} is not suspended.")
     if key.metadata.suspended.is_handed_over:
-        tokens = _restore_tokens_from_owner_copy(context, key, key.metadata.suspended, request)
+        tokens = _restore_material_returned_by_owner(context, key, key.metadata.suspended, request)
     else:
         with _get_suspension_key(context, key.metadata.suspended, request) as lock_key:
             try:
-                tokens = context.vault.reinstate(key, lock_key)
+                tokens = context.vault.reinstate_suspended_key(key, lock_key)
             except SealError:
                 raise build_validation_error(
                     "LockKey is incorrect. To get it, decrypt the Lock field of the DescribeSuspension response "
                     "with your private key"
                 ) from None
     change = build_key_change(
-        context, key, tokens=tokens, suspended=None, **build_token_digest_fields(key.metadata, tokens)
+        context, key, tokens=tokens, suspended=None, **update_digests_of_wrapped_material(key.metadata, tokens)
     )
     return OperationResult(
         extension.ReinstateKeyResponse(key_id=key.metadata.arn, key_state=key.metadata.state), KeyTransaction((change,))
     )
 
 
-def _restore_tokens_from_owner_copy(
+def _restore_material_returned_by_owner(
     context: OperationContext, key: VerifiedKeyRecord, suspended: Suspension, request: extension.ReinstateKeyRequest
 ) -> tuple[KeyTokenChange, ...]:
     """Rebuild the stored material of every key version from the request's SealedKey.
@@ -166,7 +171,7 @@ def _restore_tokens_from_owner_copy(
     """
     if request.sealed_key is None or sha256(request.sealed_key) != suspended.holder:
         raise build_validation_error("SealedKey must be the sealed key that HandOverKey returned")
-    return context.vault.handover.restore_key_tokens(key, request.sealed_key)
+    return context.vault.key_handover_service.restore_material_returned_by_owner(key, request.sealed_key)
 
 
 def _get_suspension_key(
@@ -217,5 +222,5 @@ def _build_reinstatement_fields(suspended: Suspension | None) -> dict[str, Any]:
         return {}
     digest = suspended.holder.hex()
     if suspended.is_handed_over:
-        return {"sealed_key_digest": digest, "is_confirmed": suspended.lock == HANDOVER_CONFIRMED_MARKER}
+        return {"sealed_key_digest": digest, "is_confirmed": suspended.lock == MATERIAL_ONLY_WITH_OWNER_MARKER}
     return {"public_key_digest": digest, "lock": suspended.lock}

@@ -3,7 +3,7 @@
 from keystead.core.keys.record import PUBLIC_KEY_ATTACHMENT, VerifiedKeyRecord
 from keystead.core.keys.specs import ENCAPSULATE_DECAPSULATE, KEY_AGREEMENT
 from keystead.core.operations.context import OperationContext, OperationResult
-from keystead.core.operations.preconditions import require_usage
+from keystead.core.operations.preconditions import check_key_usage_and_algorithm
 from keystead.core.operations.use.secret_delivery import deliver_secret
 from keystead.core.protocols.aws_json import shapes
 from keystead.errors import FormatError, SealError, ServiceError
@@ -18,7 +18,7 @@ def derive_shared_secret(
     """
     (key,) = keys
     metadata = key.metadata
-    require_usage(metadata, "DeriveSharedSecret", request.key_agreement_algorithm, KEY_AGREEMENT)
+    check_key_usage_and_algorithm(metadata, "DeriveSharedSecret", request.key_agreement_algorithm, KEY_AGREEMENT)
     try:
         shared_secret = context.vault.derive_shared_secret(key, request.public_key)
     except FormatError as error:
@@ -39,7 +39,7 @@ def encapsulate(
 ) -> OperationResult:
     """Generate a secret and its encapsulation. Needs only the public key."""
     (key,) = keys
-    require_usage(key.metadata, "Encapsulate", request.encapsulation_algorithm, ENCAPSULATE_DECAPSULATE)
+    check_key_usage_and_algorithm(key.metadata, "Encapsulate", request.encapsulation_algorithm, ENCAPSULATE_DECAPSULATE)
     shared_secret, encapsulated = context.vault.encapsulate(key.get_attachment(PUBLIC_KEY_ATTACHMENT))
     response = shapes.EncapsulateResponse(
         key_id=key.metadata.arn,
@@ -55,7 +55,7 @@ def decapsulate(
 ) -> OperationResult:
     """Recover the shared secret; raises InvalidCiphertextException only for an encapsulation of the wrong length."""
     (key,) = keys
-    require_usage(key.metadata, "Decapsulate", request.encapsulation_algorithm, ENCAPSULATE_DECAPSULATE)
+    check_key_usage_and_algorithm(key.metadata, "Decapsulate", request.encapsulation_algorithm, ENCAPSULATE_DECAPSULATE)
     try:
         shared_secret = context.vault.decapsulate(key, request.shared_secret_ciphertext_blob)
     except SealError as error:

@@ -8,13 +8,13 @@ import msgspec
 
 from keystead.core.keys.record import KeyTransaction, VerifiedKeyRecord
 from keystead.core.operations.context import (
-    BatchAuditGroup,
+    AuditDataForBatchItems,
     OperationContext,
     OperationResult,
     build_record_after_change,
 )
 from keystead.core.operations.lifecycle.last_usage import record_last_use
-from keystead.core.operations.lookup import KeyLookup, OptionalKeysLookup, RequiredKeysLookup, TokenSelector
+from keystead.core.operations.lookup import KeyLookup, KeysThatMustExist, KeysToLoadIfPresent, TokenSelector
 from keystead.core.operations.operation import LookupPlanner, Operation, authorize_request
 from keystead.core.operations.preconditions import (
     build_missing_member_error,
@@ -30,11 +30,11 @@ from keystead.primitives.secret import wipe
 
 MAX_BATCH_KEYS: Final = 64
 """The number of different keys that one batch may name."""
-FINAL_TIME_SLICE_EXTENSION_FACTOR: Final = 1.5
+OVERRUN_FACTOR_TO_FINISH_BATCH: Final = 1.5
 """A module runs a batch in time slices. A slice may run this many times longer if few items are left, because starting
 another slice also costs time.
 """
-MISSING_KEY_ID: Final = ""
+PLACEHOLDER_FOR_OMITTED_KEY_ID: Final = ""
 """The key id of an item for which neither the item nor the batch names a key."""
 ItemRequest: TypeAlias = (
     shapes.EncryptRequest | shapes.DecryptRequest | shapes.GenerateDataKeyRequest | extension.ReKeyRequest
@@ -47,7 +47,7 @@ def build_encrypt_requests(
     batch: extension.EncryptBatchRequest, items: Iterable[extension.ItemToEncrypt]
 ) -> Iterator[shapes.EncryptRequest]:
     """Return an Encrypt request for each item."""
-    common = expand_key_name(batch.key_id or MISSING_KEY_ID)
+    common = expand_key_name(batch.key_id or PLACEHOLDER_FOR_OMITTED_KEY_ID)
     for item in items:
         yield shapes.EncryptRequest(
             key_id=expand_key_name(item.key_id) if item.key_id else common,
@@ -73,7 +73,7 @@ def build_data_key_requests(
     batch: extension.GenerateDataKeyBatchRequest, items: Iterable[extension.DataKeyToGenerate]
 ) -> Iterator[shapes.GenerateDataKeyRequest]:
     """Return a GenerateDataKey request for each item."""
-    common = expand_key_name(batch.key_id or MISSING_KEY_ID)
+    common = expand_key_name(batch.key_id or PLACEHOLDER_FOR_OMITTED_KEY_ID)
     for item in items:
         yield shapes.GenerateDataKeyRequest(
             key_id=expand_key_name(item.key_id) if item.key_id else common,
@@ -96,17 +96,17 @@ def build_rekey_requests(
         )
 
 
-def make_batch_lookup_planner(operation: Operation, build_requests: ItemRequestBuilder) -> LookupPlanner:
+def make_key_selector_for_batch(operation: Operation, build_requests: ItemRequestBuilder) -> LookupPlanner:
     """Return a function that lists the keys to load for a batch.
 
     The function skips invalid key IDs. Each of those fails only its own item, when the batch runs.
     """
 
-    def lookup(batch: Any, account: AccountId, region: Region) -> OptionalKeysLookup:  # noqa: ANN401, one of the batches
+    def lookup(batch: Any, account: AccountId, region: Region) -> KeysToLoadIfPresent:  # noqa: ANN401, one of the batches
         tokens: dict[KeyReference, TokenSelector] = {}
         different = {_get_key_selector(item): item for item in batch.items}.values()
         for request in build_requests(batch, different):
-            needed = _plan_item_lookup(operation, request, account, region)
+            needed = _identify_keys_needed_by_item(operation, request, account, region)
             for key_lookup in () if isinstance(needed, ServiceError) else needed.lookups:
                 if tokens.setdefault(key_lookup.reference, key_lookup.token) != key_lookup.token:
                     tokens[key_lookup.reference] = "all"
@@ -114,7 +114,7 @@ def make_batch_lookup_planner(operation: Operation, build_requests: ItemRequestB
             raise build_validation_error(f"A batch can name at most {MAX_BATCH_KEYS} keys")
         # Request the same key versions for every reference, because two references may name the same key.
         token = next(iter(tokens.values())) if len(set(tokens.values())) == 1 else "all"
-        return OptionalKeysLookup(tuple([KeyLookup(reference, token) for reference in tokens]))
+        return KeysToLoadIfPresent(tuple([KeyLookup(reference, token) for reference in tokens]))
 
     return lookup
 
@@ -136,11 +136,11 @@ def perform_batch(
     items = batch.items[part.begin :]
     results: list[_ItemResult] = []
     try:
-        with context.vault.reuse_derived_keys():
+        with context.vault.cache_derived_keys_during_batch():
             for item, request in zip(items, build_requests(batch, items), strict=True):
                 results.append(permitted_items.perform(_get_key_selector(item), request))
                 remaining = len(items) - len(results)
-                if remaining and part.is_over(1 if 2 * remaining > len(results) else FINAL_TIME_SLICE_EXTENSION_FACTOR):
+                if remaining and part.is_over(1 if 2 * remaining > len(results) else OVERRUN_FACTOR_TO_FINISH_BATCH):
                     break
     except Exception:
         for secret in _iter_secrets(results):
@@ -156,7 +156,7 @@ def perform_batch(
         _build_batch_response(batch, items, results),
         permitted_items.created,
         secrets=tuple(_iter_secrets(results)),
-        uses=_build_audit_groups(results),
+        uses=_group_audit_data_by_keys(results),
         old_versions=tuple(dict.fromkeys([old for _, result in successful for old in result.old_versions])),
         is_unfinished=end < len(batch.items),
     )
@@ -230,7 +230,7 @@ class _BatchRunner:
     def _resolve_keys(self, request: ItemRequest) -> tuple[VerifiedKeyRecord, ...] | ServiceError:
         """Return the keys that an item needs, or the item's error if one of them does not exist."""
         context = self._context
-        needed = _plan_item_lookup(self._operation, request, context.account, context.region)
+        needed = _identify_keys_needed_by_item(self._operation, request, context.account, context.region)
         if isinstance(needed, ServiceError):
             return needed
         keys = []
@@ -238,7 +238,7 @@ class _BatchRunner:
             key = self._find_key(key_lookup.reference)
             if key is not None:
                 keys.append(key)
-            elif isinstance(needed, RequiredKeysLookup):
+            elif isinstance(needed, KeysThatMustExist):
                 return self._operation.build_not_found_error(request, context.claims, key_index, key_lookup.reference)
         return tuple(keys)
 
@@ -265,17 +265,17 @@ def _get_key_selector(item: Any) -> Hashable:  # noqa: ANN401, an item of any ba
     return named if ciphertext is None else (named, ciphertext[:HEADER_BYTES], is_too_short(ciphertext))
 
 
-def _plan_item_lookup(
+def _identify_keys_needed_by_item(
     operation: Operation, request: ItemRequest, account: AccountId, region: Region
-) -> RequiredKeysLookup | OptionalKeysLookup | ServiceError:
+) -> KeysThatMustExist | KeysToLoadIfPresent | ServiceError:
     """Return which keys to load for one item of a batch, or the item's error if it specifies no valid key."""
-    if getattr(request, "key_id", None) == MISSING_KEY_ID:
+    if getattr(request, "key_id", None) == PLACEHOLDER_FOR_OMITTED_KEY_ID:
         return build_missing_member_error("keyId")
     try:
         lookup = operation.lookup(request, account, region)
     except ServiceError as error:
         return error
-    return lookup if isinstance(lookup, RequiredKeysLookup | OptionalKeysLookup) else RequiredKeysLookup()
+    return lookup if isinstance(lookup, KeysThatMustExist | KeysToLoadIfPresent) else KeysThatMustExist()
 
 
 def _iter_secrets(results: Iterable[_ItemResult]) -> Iterator[bytearray]:
@@ -306,7 +306,7 @@ def _build_batch_response(batch: Any, items: Iterable[Any], results: Iterable[_I
     return extension.BatchResponse(key_id=common[-1].metadata.arn if common else None, items=entries)
 
 
-def _build_audit_groups(results: Iterable[_ItemResult]) -> tuple[BatchAuditGroup, ...]:
+def _group_audit_data_by_keys(results: Iterable[_ItemResult]) -> tuple[AuditDataForBatchItems, ...]:
     """Return the audit information, with one entry for each group of items that used the same keys."""
     by_keys: defaultdict[tuple[VerifiedKeyRecord, ...], list[_ItemResult]] = defaultdict(list)
     latest: tuple[VerifiedKeyRecord, ...] | None = None
@@ -317,7 +317,7 @@ def _build_audit_groups(results: Iterable[_ItemResult]) -> tuple[BatchAuditGroup
         same.append(item_result)
     return tuple(
         [
-            BatchAuditGroup(keys, tuple(map(_get_audited_context, found)), _format_failures(found))
+            AuditDataForBatchItems(keys, tuple(map(_get_audited_context, found)), _format_failures(found))
             for keys, found in by_keys.items()
         ]
     )

@@ -4,7 +4,11 @@ from keystead.core.keys.record import VerifiedKeyRecord
 from keystead.core.keys.specs import UNSUPPORTED_KEY_SPECS
 from keystead.core.keys.vault import DataKeyPair
 from keystead.core.operations.context import OperationContext, OperationResult
-from keystead.core.operations.preconditions import require_no_key_store, require_usage, validate_encryption_context
+from keystead.core.operations.preconditions import (
+    check_key_usage_and_algorithm,
+    reject_key_in_custom_key_store,
+    validate_encryption_context,
+)
 from keystead.core.operations.use import double_encryption
 from keystead.core.operations.use.secret_delivery import deliver_secret
 from keystead.core.protocols.aws_json import shapes
@@ -24,7 +28,7 @@ def generate_data_key(
         plaintext=delivered.plaintext,
         ciphertext_for_recipient=delivered.enveloped,
         key_id=key.metadata.arn,
-        key_material_id=delivered.include_if_plaintext(key.metadata.newest_version.material_id.hex()),
+        key_material_id=delivered.omit_field_if_sent_to_enclave(key.metadata.newest_version.material_id.hex()),
     )
     return OperationResult(response, secrets=delivered.secrets)
 
@@ -93,7 +97,9 @@ def generate_random(
     if request.custom_key_store_id is None:
         random = context.vault.generate_random(request.number_of_bytes)
     else:
-        random = double_encryption.generate_mixed_random(context, request.custom_key_store_id, request.number_of_bytes)
+        random = double_encryption.generate_random_bytes_with_key_store(
+            context, request.custom_key_store_id, request.number_of_bytes
+        )
     delivered = deliver_secret(context, random)
     response = shapes.GenerateRandomResponse(
         plaintext=delivered.plaintext, ciphertext_for_recipient=delivered.enveloped
@@ -107,7 +113,7 @@ def _generate_and_encrypt_data_key(
     key: VerifiedKeyRecord,
     operation: str,
 ) -> tuple[bytearray, bytes]:
-    require_usage(key.metadata, operation)
+    check_key_usage_and_algorithm(key.metadata, operation)
     size = _get_data_key_size(request.key_spec, request.number_of_bytes)
     bound_context = validate_encryption_context(request.encryption_context)
     return double_encryption.generate_encrypted_secret(context, key, size, bound_context)
@@ -119,8 +125,8 @@ def _generate_and_encrypt_key_pair(
     key: VerifiedKeyRecord,
     operation: str,
 ) -> tuple[DataKeyPair, bytes]:
-    require_usage(key.metadata, operation)
-    require_no_key_store(key.metadata)
+    check_key_usage_and_algorithm(key.metadata, operation)
+    reject_key_in_custom_key_store(key.metadata)
     if request.key_pair_spec in UNSUPPORTED_KEY_SPECS:
         raise ServiceError("UnsupportedOperationException", f"KeyPairSpec {request.key_pair_spec} is not supported.")
     bound_context = validate_encryption_context(request.encryption_context)

@@ -10,7 +10,7 @@ from collections.abc import Callable, Mapping
 from keystead.core.keys.record import VerifiedKeyRecord
 from keystead.core.operations.context import OperationContext
 from keystead.core.operations.key_store_port import KeyStoreAction, KeyStoreResult
-from keystead.core.operations.key_stores import build_backing_key_action
+from keystead.core.operations.key_stores import build_request_to_key_store
 from keystead.core.ports import Buffer
 from keystead.core.tokens.ciphertext_blob import CiphertextBlob, KeyStoreCiphertextBlob
 from keystead.errors import FormatError, KeysteadError, ServiceError
@@ -24,7 +24,9 @@ def make_encryptor(
     encrypt = context.vault.make_encryptor(key, encryption_context)
     if key.metadata.external_backing_key is None:
         return encrypt
-    return lambda plaintext: _encode_outer_blob(key, _encrypt_in_store(context, key, lambda: encrypt(plaintext)))
+    return lambda plaintext: _encode_outer_blob(
+        key, _encrypt_in_custom_key_store(context, key, lambda: encrypt(plaintext))
+    )
 
 
 def generate_encrypted_secret(
@@ -33,7 +35,7 @@ def generate_encrypted_secret(
     """Return new random bytes, in a buffer that the caller wipes, and their ciphertext."""
     if key.metadata.external_backing_key is None:
         return _generate_and_encrypt(context, key, size, encryption_context)
-    response = _encrypt_in_store(
+    response = _encrypt_in_custom_key_store(
         context, key, lambda: _wipe_plaintext(*_generate_and_encrypt(context, key, size, encryption_context))
     )
     return context.vault.decrypt(key, CiphertextBlob.decode(response.sent), encryption_context), _encode_outer_blob(
@@ -55,7 +57,7 @@ def remove_outer_layer(
     if isinstance(blob, CiphertextBlob):
         return blob
     response = context.key_stores.get_response(
-        context, build_backing_key_action(key.metadata, "decrypt", lambda: blob.layer)
+        context, build_request_to_key_store(key.metadata, "decrypt", lambda: blob.layer)
     )
     try:
         inner = CiphertextBlob.decode(response.content)
@@ -67,7 +69,7 @@ def remove_outer_layer(
     return inner
 
 
-def generate_mixed_random(context: OperationContext, store: str, size: int) -> bytearray:
+def generate_random_bytes_with_key_store(context: OperationContext, store: str, size: int) -> bytearray:
     """Return the XOR of random bytes from this module and random bytes from the key store's HSMs.
 
     Neither side can control the result alone, and the key store does not learn it.
@@ -82,8 +84,10 @@ def generate_mixed_random(context: OperationContext, store: str, size: int) -> b
     return mixed
 
 
-def _encrypt_in_store(context: OperationContext, key: VerifiedKeyRecord, make: Callable[[], bytes]) -> KeyStoreResult:
-    return context.key_stores.get_response(context, build_backing_key_action(key.metadata, "encrypt", make))
+def _encrypt_in_custom_key_store(
+    context: OperationContext, key: VerifiedKeyRecord, make: Callable[[], bytes]
+) -> KeyStoreResult:
+    return context.key_stores.get_response(context, build_request_to_key_store(key.metadata, "encrypt", make))
 
 
 def _encode_outer_blob(key: VerifiedKeyRecord, response: KeyStoreResult) -> bytes:

@@ -11,16 +11,16 @@ from keystead.core.keys.metadata import KeyVersion
 from keystead.core.keys.record import PUBLIC_KEY_ATTACHMENT, VerifiedKeyRecord
 from keystead.core.keys.specs import SYMMETRIC_DEFAULT
 from keystead.core.operations.context import OperationContext, OperationResult
-from keystead.core.operations.lookup import KeyLookup, RequiredKeysLookup
+from keystead.core.operations.lookup import KeyLookup, KeysThatMustExist
 from keystead.core.operations.preconditions import (
     build_dry_run_error,
     build_missing_member_error,
+    check_key_usage_and_algorithm,
     check_plaintext_size,
     require_no_encryption_context,
-    require_usage,
     validate_encryption_context,
 )
-from keystead.core.operations.references import CiphertextReference, parse_key_reference
+from keystead.core.operations.references import KeyIdFromCiphertext, parse_key_reference
 from keystead.core.operations.signers import reject_alias_to_less_protected_key
 from keystead.core.operations.use import double_encryption
 from keystead.core.operations.use.secret_delivery import deliver_secret
@@ -43,7 +43,7 @@ from keystead.errors import FormatError, SealError, ServiceError
 from keystead.identifiers import AccountId, KeyId, Region
 from keystead.primitives.secret import wipe
 
-IGNORE_CIPHERTEXT: Final = "IGNORE_CIPHERTEXT"
+DRY_RUN_MODIFIER_IGNORE_CIPHERTEXT: Final = "IGNORE_CIPHERTEXT"
 
 
 class DecryptionParameters(msgspec.Struct, frozen=True, gc=False):
@@ -87,7 +87,7 @@ def _is_dry_run_without_ciphertext(request: DecryptRequest | ReEncryptRequest) -
     return bool(request.dry_run and request.dry_run_modifiers)
 
 
-def plan_source_key_lookup(source: DecryptionParameters, account: AccountId, region: Region) -> KeyLookup:
+def identify_decryption_key(source: DecryptionParameters, account: AccountId, region: Region) -> KeyLookup:
     """Return which key to load for a decryption: the one in the request's key ID, or else the one in the ciphertext.
 
     If the request has a bare key ID that equals the one in the ciphertext, the key is looked up as if the request had
@@ -108,7 +108,7 @@ def plan_source_key_lookup(source: DecryptionParameters, account: AccountId, reg
         return KeyLookup(reference, "newest")
     blob = decode_ciphertext_blob(source.ciphertext)
     if reference is None or source.key_id == blob.key_id:
-        return KeyLookup(CiphertextReference(region, blob.key_id, reference), blob.version)
+        return KeyLookup(KeyIdFromCiphertext(region, blob.key_id, reference), blob.version)
     return KeyLookup(reference, blob.version)
 
 
@@ -120,15 +120,17 @@ def decode_ciphertext_blob(ciphertext: bytes) -> CiphertextBlob | KeyStoreCipher
         raise ServiceError("InvalidCiphertextException") from error
 
 
-def plan_decrypt_lookup(request: DecryptRequest, account: AccountId, region: Region) -> RequiredKeysLookup:
+def identify_keys_needed_by_decrypt(request: DecryptRequest, account: AccountId, region: Region) -> KeysThatMustExist:
     """Return which key to load for Decrypt: the key under which the ciphertext was encrypted."""
-    return RequiredKeysLookup((plan_source_key_lookup(get_decrypt_parameters(request), account, region),))
+    return KeysThatMustExist((identify_decryption_key(get_decrypt_parameters(request), account, region),))
 
 
-def plan_reencrypt_lookup(request: ReEncryptRequest, account: AccountId, region: Region) -> RequiredKeysLookup:
+def identify_keys_needed_by_reencrypt(
+    request: ReEncryptRequest, account: AccountId, region: Region
+) -> KeysThatMustExist:
     """Return which keys to load for ReEncrypt: the source key and the destination key."""
-    source = plan_source_key_lookup(get_reencrypt_source_parameters(request), account, region)
-    return RequiredKeysLookup(
+    source = identify_decryption_key(get_reencrypt_source_parameters(request), account, region)
+    return KeysThatMustExist(
         (source, KeyLookup(parse_key_reference(request.destination_key_id, account, region), "newest"))
     )
 
@@ -145,7 +147,7 @@ def make_encrypt_handler(
     (key,) = keys
     algorithm = request.encryption_algorithm or SYMMETRIC_DEFAULT
     metadata, arn = key.metadata, key.metadata.arn
-    require_usage(metadata, "Encrypt", algorithm)
+    check_key_usage_and_algorithm(metadata, "Encrypt", algorithm)
     seal = _make_encryptor(context, key, algorithm, request.encryption_context)
 
     def encrypt_one(request: EncryptRequest) -> OperationResult:
@@ -166,7 +168,7 @@ def decrypt(context: OperationContext, request: DecryptRequest, keys: tuple[Veri
         plaintext=delivered.plaintext,
         ciphertext_for_recipient=delivered.enveloped,
         encryption_algorithm=request.encryption_algorithm or SYMMETRIC_DEFAULT,
-        key_material_id=delivered.include_if_plaintext(get_material_id_for_response(key.metadata, version)),
+        key_material_id=delivered.omit_field_if_sent_to_enclave(get_material_id_for_response(key.metadata, version)),
     )
     return OperationResult(response, secrets=delivered.secrets, old_versions=_get_superseded_version(key, version))
 
@@ -200,7 +202,7 @@ def reencrypt(
         source, get_reencrypt_source_parameters(request)
     )  # AWS KMS reports a wrong source key before a wrong destination
     algorithm = request.destination_encryption_algorithm or SYMMETRIC_DEFAULT
-    require_usage(destination.metadata, "ReEncrypt", algorithm)
+    check_key_usage_and_algorithm(destination.metadata, "ReEncrypt", algorithm)
     seal = _make_encryptor(context, destination, algorithm, request.destination_encryption_context)
     version, plaintext = decrypt_ciphertext(context, get_reencrypt_source_parameters(request), source, "ReEncrypt")
     try:
@@ -243,7 +245,7 @@ def decrypt_ciphertext(
     """
     ciphertext = None if source.ignored else source.ciphertext
     blob = _decode_blob_for_key(key, source)
-    require_usage(key.metadata, operation, source.algorithm)
+    check_key_usage_and_algorithm(key.metadata, operation, source.algorithm)
     if ciphertext is None:
         raise build_dry_run_error()
     try:
@@ -279,7 +281,7 @@ def _decode_blob_for_key(
 
 
 def _get_blob_version(key: VerifiedKeyRecord, blob: CiphertextBlob | KeyStoreCiphertextBlob) -> KeyVersion:
-    version = key.metadata.get_version(key.metadata.get_local_version_number(blob.version))
+    version = key.metadata.get_version(key.metadata.map_key_version_to_this_region(blob.version))
     if version is None:
         raise ServiceError("InvalidCiphertextException")
     return version

@@ -3,23 +3,23 @@
 from msgspec.structs import replace
 
 from keystead.core.keys.attachments import decode_tags
-from keystead.core.keys.metadata import DOMAIN_HSM_STORE_ID, KeyMetadata
+from keystead.core.keys.metadata import BUILT_IN_KEY_STORE_ID, KeyMetadata
 from keystead.core.keys.record import POLICY_ATTACHMENT, TAGS_ATTACHMENT, VerifiedKeyRecord
 from keystead.core.operations import conditions
 from keystead.core.operations.context import OperationContext, OperationResult, build_record_after_change
 from keystead.core.operations.lifecycle.last_usage import record_last_use
 from keystead.core.operations.lifecycle.named_material import create_with_alias
-from keystead.core.operations.lookup import KeyLookup, OptionalKeysLookup, RequiredKeysLookup
+from keystead.core.operations.lookup import KeyLookup, KeysThatMustExist, KeysToLoadIfPresent
 from keystead.core.operations.operation import Operation, must_hide_key_existence, perform_without_usage_tracking
 from keystead.core.operations.references import AliasReference, expand_key_name, parse_key_reference
 from keystead.core.operations.required_permissions import RequiredPermission, RequiredPermissions
-from keystead.core.operations.use.encryption import DecryptionParameters, plan_source_key_lookup
+from keystead.core.operations.use.encryption import DecryptionParameters, identify_decryption_key
 from keystead.core.protocols.aws_json import extension, shapes
 from keystead.core.protocols.aws_json.model import Shape
 from keystead.identifiers import AccountId, Region, is_alias_name
 
 
-class OldKeyAuthorizationRequest(Shape, frozen=True, kw_only=True):
+class PermissionCheckOnSourceKey(Shape, frozen=True, kw_only=True):
     """An internal request, the first step of ReKey, which checks the caller's permissions on the old key."""
 
     key_id: str | None
@@ -30,20 +30,22 @@ class OldKeyAuthorizationRequest(Shape, frozen=True, kw_only=True):
     is_protected_alike: bool = True
 
 
-def plan_old_key_authorization_lookup(
-    request: OldKeyAuthorizationRequest, account: AccountId, region: Region
-) -> RequiredKeysLookup:
+def identify_source_key_to_authorize(
+    request: PermissionCheckOnSourceKey, account: AccountId, region: Region
+) -> KeysThatMustExist:
     """Return which key to load for ReKey's first permission check: the key under which the ciphertext was encrypted."""
-    return RequiredKeysLookup((_plan_old_key_lookup(request, request.key_id, account, region),))
+    return KeysThatMustExist((_identify_source_key(request, request.key_id, account, region),))
 
 
-def get_old_key_permissions(request: OldKeyAuthorizationRequest) -> RequiredPermissions:
+def get_permissions_needed_on_source_key(request: PermissionCheckOnSourceKey) -> RequiredPermissions:
     """Return the permissions that the caller needs on the old key to re-encrypt its ciphertexts under another."""
     always = RequiredPermission("keystead:ReKey", 0)
     return (always,) if request.is_protected_alike else (always, RequiredPermission("keystead:ReKeyToOtherKey", 0))
 
 
-def get_old_key_conditions(inputs: conditions.ConditionInputs[OldKeyAuthorizationRequest]) -> conditions.ConditionKeys:
+def get_condition_keys_for_source_key(
+    inputs: conditions.ConditionInputs[PermissionCheckOnSourceKey],
+) -> conditions.ConditionKeys:
     """Return the condition keys with which the old key's policy authorizes re-keying.
 
     They describe the encryption context, and ``keystead:NewKey`` names the destination key if that key exists.
@@ -53,11 +55,15 @@ def get_old_key_conditions(inputs: conditions.ConditionInputs[OldKeyAuthorizatio
     return values | {"keystead:newkey": request.new_key} if request.new_key else values
 
 
-def plan_rekey_lookup(request: extension.ReKeyRequest, account: AccountId, region: Region) -> OptionalKeysLookup:
+def identify_keys_needed_by_rekey(
+    request: extension.ReKeyRequest, account: AccountId, region: Region
+) -> KeysToLoadIfPresent:
     """Return which keys to load for ReKey: the source key, and the destination key if it exists."""
-    old = _plan_old_key_lookup(request, request.old_key_id, account, region)
+    old = _identify_source_key(request, request.old_key_id, account, region)
     named = dict.fromkeys((old.reference, parse_key_reference(expand_key_name(request.new_key_id), account, region)))
-    return OptionalKeysLookup(tuple([KeyLookup(reference, "all") for reference in named]))  # both may name the same key
+    return KeysToLoadIfPresent(
+        tuple([KeyLookup(reference, "all") for reference in named])
+    )  # both may name the same key
 
 
 def rekey(
@@ -73,7 +79,7 @@ def rekey(
 
     The first four arguments are the operations that ReKey runs as its steps, each with its own permissions.
     """
-    lookups = plan_rekey_lookup(request, context.account, context.region).lookups
+    lookups = identify_keys_needed_by_rekey(request, context.account, context.region).lookups
     old, new = (
         next((key for key in keys if key_lookup.reference.refers_to(key)), None)
         for key_lookup in (lookups[0], lookups[-1])
@@ -86,12 +92,13 @@ def rekey(
         # Treat a key that the caller must not know about as missing. Otherwise the result of the permission check on
         # the old key would reveal that the new key exists.
         new = None
-    release_request = OldKeyAuthorizationRequest(
+    release_request = PermissionCheckOnSourceKey(
         key_id=request.old_key_id,
         ciphertext_blob=request.ciphertext_blob,
         encryption_context=request.encryption_context,
         new_key="" if new is None else new.metadata.arn,
-        is_protected_alike=old is None or _has_equal_protection(old.metadata, None if new is None else new.metadata),
+        is_protected_alike=old is None
+        or _is_new_key_as_strict_as_old(old.metadata, None if new is None else new.metadata),
     )
     if old is None:
         raise release.build_not_found_error(release_request, context.claims, 0, lookups[0].reference)
@@ -109,7 +116,7 @@ def rekey(
             create,
             check_alias,
             context,
-            _build_create_new_key_request(old.metadata, tags),
+            _build_request_to_create_new_key(old.metadata, tags),
             alias.alias,
             inherited={POLICY_ATTACHMENT: old.get_attachment(POLICY_ATTACHMENT)},
             successor_of=old.metadata,
@@ -124,7 +131,7 @@ def rekey(
     return OperationResult(response, change, old_versions=result.old_versions)
 
 
-def perform_single_rekey(
+def rekey_and_record_last_use(
     operation: Operation,
     context: OperationContext,
     request: extension.ReKeyRequest,
@@ -136,17 +143,17 @@ def perform_single_rekey(
     )
 
 
-def _build_create_new_key_request(old: KeyMetadata, tags: list[shapes.Tag] | None = None) -> shapes.CreateKeyRequest:
+def _build_request_to_create_new_key(old: KeyMetadata, tags: list[shapes.Tag] | None = None) -> shapes.CreateKeyRequest:
     """Build the CreateKey request for ReKey's new key. If the old key is in the domain's HSMs, so is the new one."""
     request = shapes.CreateKeyRequest(tags=tags or None)
     return (
-        replace(request, origin=old.origin, custom_key_store_id=DOMAIN_HSM_STORE_ID)
+        replace(request, origin=old.origin, custom_key_store_id=BUILT_IN_KEY_STORE_ID)
         if old.is_in_domain_hsms
         else request
     )
 
 
-def _has_equal_protection(old: KeyMetadata, new: KeyMetadata | None) -> bool:
+def _is_new_key_as_strict_as_old(old: KeyMetadata, new: KeyMetadata | None) -> bool:
     """Whether everyone who can decrypt with the new key can already decrypt with the old key.
 
     ``new`` is None if the new key has yet to be created. The comparison ignores policy statements that apply to only
@@ -163,7 +170,7 @@ def _has_equal_protection(old: KeyMetadata, new: KeyMetadata | None) -> bool:
         return False
     if new is None:
         return conditions.get_new_key_attribute_conditions(
-            _build_create_new_key_request(old)
+            _build_request_to_create_new_key(old)
         ) == conditions.get_key_attribute_conditions(old)
     is_successor = (new.account, new.rekeyed_from) == (old.account, old.key_id) and not new.grants
     return is_successor and _get_protection_attributes(new) == _get_protection_attributes(old)
@@ -178,21 +185,21 @@ def _get_key_store_id(key: KeyMetadata) -> str | None:
     return None if key.store is None else key.store.store
 
 
-def _plan_old_key_lookup(
-    request: OldKeyAuthorizationRequest | extension.ReKeyRequest, key_id: str | None, account: AccountId, region: Region
+def _identify_source_key(
+    request: PermissionCheckOnSourceKey | extension.ReKeyRequest, key_id: str | None, account: AccountId, region: Region
 ) -> KeyLookup:
     source = DecryptionParameters(
         request.ciphertext_blob,
         request.encryption_context,
-        _expand_optional_name(key_id),
+        _expand_key_name_to_alias(key_id),
         None,
         ignored=False,
         key_member="oldKeyId",
     )
-    return plan_source_key_lookup(source, account, region)
+    return identify_decryption_key(source, account, region)
 
 
-def _expand_optional_name(key_id: str | None) -> str | None:
+def _expand_key_name_to_alias(key_id: str | None) -> str | None:
     return key_id and expand_key_name(key_id)
 
 
@@ -200,7 +207,7 @@ def _build_reencrypt_request(request: extension.ReKeyRequest) -> shapes.ReEncryp
     return shapes.ReEncryptRequest(
         ciphertext_blob=request.ciphertext_blob,
         source_encryption_context=request.encryption_context,
-        source_key_id=_expand_optional_name(request.old_key_id),
+        source_key_id=_expand_key_name_to_alias(request.old_key_id),
         destination_key_id=expand_key_name(request.new_key_id),
         destination_encryption_context=request.encryption_context,
     )

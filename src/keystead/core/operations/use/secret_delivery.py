@@ -17,7 +17,7 @@ class SecretResponseFields(msgspec.Struct, frozen=True, gc=False):
         """The buffers to wipe after the response is encoded."""
         return () if self.plaintext is None else (self.plaintext,)
 
-    def include_if_plaintext(self, member: str | None) -> str | None:
+    def omit_field_if_sent_to_enclave(self, member: str | None) -> str | None:
         """Return the value for a response field that must be left out if the request has a Recipient.
 
         The result is None if the secret goes to an attested recipient, such as an enclave. Otherwise the argument is

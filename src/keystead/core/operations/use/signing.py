@@ -2,11 +2,11 @@
 
 from typing import Final
 
-from keystead.core.keys.description import build_algorithm_members, get_deprecated_key_spec
+from keystead.core.keys.description import describe_supported_algorithms, get_deprecated_key_spec
 from keystead.core.keys.record import PUBLIC_KEY_ATTACHMENT, VerifiedKeyRecord
 from keystead.core.keys.specs import GENERATE_VERIFY_MAC, SIGN_VERIFY, get_material_kind
 from keystead.core.operations.context import OperationContext, OperationResult
-from keystead.core.operations.preconditions import require_usage
+from keystead.core.operations.preconditions import check_key_usage_and_algorithm
 from keystead.core.protocols.aws_json import shapes
 from keystead.errors import ServiceError, SignatureError
 from keystead.primitives import public_keys
@@ -49,7 +49,7 @@ def _compute_mac(
     operation: str,
 ) -> bytes:
     (key,) = keys
-    require_usage(key.metadata, operation, request.mac_algorithm, GENERATE_VERIFY_MAC)
+    check_key_usage_and_algorithm(key.metadata, operation, request.mac_algorithm, GENERATE_VERIFY_MAC)
     return context.vault.compute_mac(key, request.mac_algorithm, request.message)
 
 
@@ -103,7 +103,7 @@ def get_public_key(
             customer_master_key_spec=get_deprecated_key_spec(metadata.spec),
             key_spec=metadata.spec,
             key_usage=metadata.usage,
-            **build_algorithm_members(metadata),
+            **describe_supported_algorithms(metadata),
         )
     )
 
@@ -113,7 +113,7 @@ def _validate_message_type(
 ) -> shapes.MessageType:
     """Return the message type, after checking it against key, algorithm and message length."""
     algorithm = request.signing_algorithm
-    require_usage(key.metadata, operation, algorithm, SIGN_VERIFY)
+    check_key_usage_and_algorithm(key.metadata, operation, algorithm, SIGN_VERIFY)
     message_type = request.message_type or RAW_MESSAGE_TYPE
     if message_type not in _get_message_types(algorithm):
         raise ServiceError(

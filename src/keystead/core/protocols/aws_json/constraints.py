@@ -10,15 +10,15 @@ from msgspec import inspect
 
 from keystead.core.protocols.aws_json.extension import OPERATIONS
 
-MIN_BODY_LIMIT_BYTES: Final = 128 * 1024
+ALWAYS_ACCEPTED_BODY_BYTES: Final = 128 * 1024
 """Every operation accepts a body of this size. It is enough for nearly all, with whitespace and unknown members."""
 
-MAX_BODY_LIMIT_BYTES: Final = 1024 * 1024
+MAX_REQUEST_BODY_BYTES: Final = 1024 * 1024
 """No operation accepts a larger body, because a front end buffers it in memory. Only batch operations could be larger
 under the service model.
 """
 
-UNBOUNDED_MEMBER_ALLOWANCE_BYTES: Final = 64 * 1024
+ASSUMED_MAX_FIELD_BYTES: Final = 64 * 1024
 """Allowance for a member without a limit in the model, such as an encryption context. Service limits are far lower."""
 
 BYTES_PER_CHARACTER: Final = 2
@@ -39,8 +39,8 @@ def get_body_limit(operation: str) -> int:
     The limit fits everything that the model allows in its usual encoding: base64 for blobs, few escapes in strings.
     """
     return min(
-        max(MIN_BODY_LIMIT_BYTES, _estimate_max_bytes(inspect.type_info(OPERATIONS[operation].input))),
-        MAX_BODY_LIMIT_BYTES,
+        max(ALWAYS_ACCEPTED_BODY_BYTES, _estimate_max_bytes(inspect.type_info(OPERATIONS[operation].input))),
+        MAX_REQUEST_BODY_BYTES,
     )
 
 
@@ -58,7 +58,7 @@ def _estimate_max_bytes(declared: inspect.Type) -> int:
         case inspect.StrType(max_length=int(max_length)):
             return BYTES_PER_CHARACTER * max_length
         case inspect.ListType() | inspect.DictType() | inspect.BytesType() | inspect.StrType():
-            return UNBOUNDED_MEMBER_ALLOWANCE_BYTES
+            return ASSUMED_MAX_FIELD_BYTES
         case _:
             return MAX_SCALAR_BYTES
 

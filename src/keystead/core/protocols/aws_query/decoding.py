@@ -142,7 +142,7 @@ def convert_parameters(form: QueryForm, shape: type[S]) -> S:
     unknown = form.parameters.keys() - declared.keys()
     if unknown:
         raise build_validation_error(f"{form.action} has no parameter {min(unknown)}.")
-    given = {name: _convert_empty_list(declared[name].type, value) for name, value in form.parameters.items()}
+    given = {name: _convert_empty_string_to_list(declared[name].type, value) for name, value in form.parameters.items()}
     try:
         request = msgspec.convert(given, shape, strict=False)
     except msgspec.ValidationError:
@@ -160,7 +160,7 @@ def _index_fields(shape: type[Shape]) -> Mapping[str, inspect.Field]:
     return {field.encode_name: field for field in cast(inspect.StructType, inspect.type_info(shape)).fields}
 
 
-def _convert_empty_list(declared: inspect.Type, value: Value) -> Value:
+def _convert_empty_string_to_list(declared: inspect.Type, value: Value) -> Value:
     """Convert an empty string to an empty list if a list is expected, because clients encode empty lists that way."""
     return [] if value == "" and isinstance(get_member_type(declared).type, inspect.ListType) else value
 

@@ -11,7 +11,11 @@ from typing import Final
 import msgspec
 
 from keystead.core.ports import Buffer
-from keystead.core.protocols.module_session.frame import ConnectionIdentity, FrameEndpoint, create_module_endpoint
+from keystead.core.protocols.module_session.frame import (
+    ConnectionIdentity,
+    FrameSenderAndReceiver,
+    create_server_endpoint,
+)
 from keystead.core.protocols.module_session.messages import Attach, AttachResponse, Greeting
 from keystead.errors import AlreadyAttached, NotAttached, SessionExpired, UnknownOperator, WrongOperator
 from keystead.identifiers import OperatorId
@@ -67,9 +71,9 @@ class ModuleSideConnection:
         self.greeting = greeting
         self.state = ConnectionState.GREETED
         self._owner: SessionOwner | None = None
-        self._frames: FrameEndpoint | None = None
+        self._frames: FrameSenderAndReceiver | None = None
 
-    def attach(self, attach: Attach, owner: SessionOwner, session_key: Buffer, now: int) -> AttachResponse:
+    def attach_session(self, attach: Attach, owner: SessionOwner, session_key: Buffer, now: int) -> AttachResponse:
         """Attach a session to the connection.
 
         Raises AlreadyAttached, WrongOperator if the session belongs to another operator, SessionExpired.
@@ -83,7 +87,7 @@ class ModuleSideConnection:
         _check_expiry(owner, now)
         # An eavesdropper could replay the attach message, so it authenticates nobody. The first frame does, because
         # only the holder of the session key can make one.
-        self._frames = create_module_endpoint(
+        self._frames = create_server_endpoint(
             session_key, ConnectionIdentity.from_greeting(self.greeting, attach.client_nonce)
         )
         self._owner = owner
@@ -121,7 +125,7 @@ class ModuleSideConnection:
         """Close the connection and discard its keys."""
         self._discard_session(ConnectionTransition.END)
 
-    def _require_attached_session(self) -> tuple[SessionOwner, FrameEndpoint]:
+    def _require_attached_session(self) -> tuple[SessionOwner, FrameSenderAndReceiver]:
         if (self.state, ConnectionTransition.FRAME) not in TRANSITIONS or self._owner is None or self._frames is None:
             raise NotAttached("no session is attached to this connection")
         return self._owner, self._frames

@@ -18,8 +18,8 @@ from keystead.core.ports import Buffer
 from keystead.core.protocols.module_session.messages import FRAME_MESSAGE_TYPE, PROTOCOL_VERSION, Greeting
 from keystead.identifiers import ModuleId
 from keystead.primitives.frame_cipher import FrameCipher
-from keystead.primitives.labels import Label
-from keystead.primitives.sealing import derive
+from keystead.primitives.labels import DomainSeparationLabel
+from keystead.primitives.sealing import derive_key_material
 from keystead.primitives.secret import wipe
 
 MAX_FRAMES_PER_CONNECTION: Final = 2**32
@@ -47,7 +47,10 @@ class Direction(IntEnum):
     """From the module."""
 
 
-_KEY_LABELS: Final = {Direction.REQUEST: Label.FRAME_REQUEST, Direction.RESPONSE: Label.FRAME_RESPONSE}
+_KDF_LABEL_BY_DIRECTION: Final = {
+    Direction.REQUEST: DomainSeparationLabel.FRAME_REQUEST,
+    Direction.RESPONSE: DomainSeparationLabel.FRAME_RESPONSE,
+}
 
 
 class ConnectionIdentity(msgspec.Struct, frozen=True, kw_only=True):
@@ -77,7 +80,9 @@ class ConnectionIdentity(msgspec.Struct, frozen=True, kw_only=True):
         """Derive the cipher for one direction of the connection, and wipe the derived key."""
         key = bytearray(_FRAME_KEY_BYTES)
         try:
-            derive(session_key, _KEY_LABELS[direction], self.module + self.incarnation + self.connection, key)
+            derive_key_material(
+                session_key, _KDF_LABEL_BY_DIRECTION[direction], self.module + self.incarnation + self.connection, key
+            )
             return FrameCipher(key)
         finally:
             wipe(key)
@@ -147,24 +152,24 @@ class FrameReceiver:
 
     @staticmethod
     def _get_wrong_direction_error(direction: int) -> Exception:
-        if direction in _KEY_LABELS:
+        if direction in _KDF_LABEL_BY_DIRECTION:
             return errors.ReflectedFrame("the frame was made for the other direction")
         return errors.FormatError("the frame has an invalid direction")
 
 
-class FrameEndpoint(msgspec.Struct, frozen=True):
+class FrameSenderAndReceiver(msgspec.Struct, frozen=True):
     """The sender and the receiver at one end of a connection."""
 
     sender: FrameSender
     receiver: FrameReceiver
 
 
-def create_operator_endpoint(session_key: Buffer, route: ConnectionIdentity) -> FrameEndpoint:
+def create_client_endpoint(session_key: Buffer, route: ConnectionIdentity) -> FrameSenderAndReceiver:
     """Set up encryption for the client's end of a connection. The client sends requests and receives responses."""
     return _create_endpoint(session_key, route, Direction.REQUEST, Direction.RESPONSE)
 
 
-def create_module_endpoint(session_key: Buffer, route: ConnectionIdentity) -> FrameEndpoint:
+def create_server_endpoint(session_key: Buffer, route: ConnectionIdentity) -> FrameSenderAndReceiver:
     """Set up encryption for the security module's end of a connection.
 
     The module receives requests and sends responses.
@@ -174,8 +179,8 @@ def create_module_endpoint(session_key: Buffer, route: ConnectionIdentity) -> Fr
 
 def _create_endpoint(
     session_key: Buffer, route: ConnectionIdentity, outward: Direction, inward: Direction
-) -> FrameEndpoint:
-    return FrameEndpoint(
+) -> FrameSenderAndReceiver:
+    return FrameSenderAndReceiver(
         FrameSender(route.derive_cipher(session_key, outward), route.build_header(outward)),
         FrameReceiver(route.derive_cipher(session_key, inward), route.build_header(inward)),
     )

@@ -24,8 +24,8 @@ from keystead.core.encoding import Bytes16, DomainIdField, Milliseconds, ModuleI
 from keystead.core.protocols.module_session.messages import Greeting
 from keystead.identifiers import DomainId, ModuleId, OperatorId
 from keystead.primitives.digest import hash_with_label
-from keystead.primitives.hpke import RecipientKey, seal_to
-from keystead.primitives.labels import Label
+from keystead.primitives.hpke import RecipientKey, encrypt_to_public_key
+from keystead.primitives.labels import DomainSeparationLabel
 from keystead.primitives.openssh import OperatorKey
 from keystead.primitives.secret import Secret
 from keystead.primitives.signatures import IdentityKey, verify_ed25519
@@ -78,7 +78,7 @@ class Session:
     expires: int
 
     @property
-    def renew_at(self) -> int:
+    def renewal_time(self) -> int:
         """When to negotiate the next session, in milliseconds since the epoch: after two thirds of the lifetime."""
         return self.started + (self.expires - self.started) * 2 // 3
 
@@ -95,7 +95,7 @@ class PendingHandshake:
     module: ModuleId
     ephemeral: RecipientKey = field(repr=False, compare=False)
 
-    def verify_accept(self, accept: bytes, members: Mapping[ModuleId, bytes], now: int) -> Session:
+    def verify_response(self, accept: bytes, members: Mapping[ModuleId, bytes], now: int) -> Session:
         """Verify the module's accept message, and return the session.
 
         ``members`` has the Ed25519 public keys of the domain's members. Raises NotAMember if the module is not one of
@@ -108,7 +108,7 @@ class PendingHandshake:
             raise errors.NotAMember("the module on this connection is not a member of the domain")
         # Stops an impostor (T1, T13) from posing as a module to collect plaintext. The signature covers our hello, so a
         # recorded accept does not verify.
-        verify_ed25519(member, Label.SESSION_ACCEPT, _hash_transcript(self.hello, payload), signature)
+        verify_ed25519(member, DomainSeparationLabel.SESSION_ACCEPT, _hash_transcript(self.hello, payload), signature)
         granted = _ACCEPT_CODEC.decode(payload[len(_VERSION_PREFIX) :])
         if granted.module != self.module:
             raise errors.WrongModule(
@@ -169,12 +169,12 @@ def create_hello(
             module=greeting.module,
             incarnation=greeting.incarnation,
             connection_nonce=greeting.connection_nonce,
-            ephemeral=ephemeral.public,
+            ephemeral=ephemeral.public_key,
             nonce=nonce,
             issued=now,
         )
     )
-    hello = payload + key.sign_ed25519(Label.SESSION_HELLO, payload)
+    hello = payload + key.sign_ed25519(DomainSeparationLabel.SESSION_HELLO, payload)
     return PendingHandshake(hello=hello, operator=operator, module=greeting.module, ephemeral=ephemeral)
 
 
@@ -195,7 +195,7 @@ def verify_hello(hello: bytes, greeting: Greeting, operators: Mapping[OperatorId
     if operator is None:
         raise errors.UnknownOperator("the client's signing key is not registered in this module's domain")
     # Stops anyone from getting an operator's session by substituting their own ephemeral key.
-    verify_ed25519(operator, Label.SESSION_HELLO, payload, signature)
+    verify_ed25519(operator, DomainSeparationLabel.SESSION_HELLO, payload, signature)
     # The next four checks stop the replay of a recorded hello on any other connection.
     if request.domain != greeting.domain:
         raise errors.WrongDomain("the handshake request is for another domain")
@@ -224,11 +224,13 @@ def create_accept_message(
         AcceptMessage(
             module=module,
             operator_key_token=grant.operator_key_token,
-            sealed_key=seal_to(verified_hello.ephemeral, info, grant.session_key.view),
+            sealed_key=encrypt_to_public_key(verified_hello.ephemeral, info, grant.session_key.view),
             expires=grant.expires,
         )
     )
-    return payload + identity.sign_ed25519(Label.SESSION_ACCEPT, _hash_transcript(verified_hello.hello, payload))
+    return payload + identity.sign_ed25519(
+        DomainSeparationLabel.SESSION_ACCEPT, _hash_transcript(verified_hello.hello, payload)
+    )
 
 
 def _split_signature(signed: bytes) -> tuple[bytes, bytes]:
@@ -239,8 +241,8 @@ def _split_signature(signed: bytes) -> tuple[bytes, bytes]:
 
 
 def _hash_transcript(hello: bytes, payload: bytes) -> bytes:
-    return hash_with_label(Label.SESSION_ACCEPT, hello, payload)
+    return hash_with_label(DomainSeparationLabel.SESSION_ACCEPT, hello, payload)
 
 
 def _build_sealing_info(hello: bytes, operator_key_token: bytes, expires: int) -> bytes:
-    return hash_with_label(Label.SESSION_KEY, hello, operator_key_token, expires.to_bytes(8, "big"))
+    return hash_with_label(DomainSeparationLabel.SESSION_KEY, hello, operator_key_token, expires.to_bytes(8, "big"))

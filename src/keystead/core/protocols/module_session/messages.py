@@ -12,11 +12,11 @@ from typing import Annotated, Final, TypeAlias, TypeVar
 import msgspec
 
 from keystead.core import encoding
-from keystead.core.domain.release import AbandonmentProof
+from keystead.core.domain.release import ProofOfAbandonedDomainToken
 from keystead.core.domain.state import RootSecretStorageKind
 from keystead.core.keys.record import KeyRecord, KeyTransaction
 from keystead.core.ports import Buffer
-from keystead.core.protocols.key_store_requests import KeyBinding
+from keystead.core.protocols.key_store_requests import BackingKeyMapping
 from keystead.errors import REFUSAL_CLASSES_BY_WIRE_CODE, FormatError, Refusal
 from keystead.identifiers import Region
 
@@ -70,7 +70,7 @@ class PromiseSuccessor(msgspec.Struct, frozen=True, array_like=True, tag=4):
 
     token: bytes
     """The whole token, or its difference from the installed one (``core.domain.token_difference``)."""
-    abandonment_proof: AbandonmentProof | None = None
+    abandonment_proof: ProofOfAbandonedDomainToken | None = None
     """Proof that the token which the module promised earlier is abandoned, if it promised one."""
 
 
@@ -243,7 +243,7 @@ class ApplyReplication(msgspec.Struct, frozen=True, array_like=True, tag=32):
 class ReportBoundKeys(msgspec.Struct, frozen=True, array_like=True, tag=40):
     """Queries the status of keys that are bound to keys in custom key stores. Response: KeyStoreKeyStatesResponse."""
 
-    keys: Annotated[tuple[tuple[KeyBinding, bytes], ...], msgspec.Meta(max_length=MAX_RECORDS_PER_MESSAGE)]
+    keys: Annotated[tuple[tuple[BackingKeyMapping, bytes], ...], msgspec.Meta(max_length=MAX_RECORDS_PER_MESSAGE)]
     """Each binding with the key's sealed metadata record, which is empty if there is none."""
 
 
@@ -553,22 +553,24 @@ Response: TypeAlias = (
 )
 
 
-class Call(msgspec.Struct, frozen=True, array_like=True):
+class NumberedRequest(msgspec.Struct, frozen=True, array_like=True):
     """A request, with the number that its reply repeats."""
 
     number: CallNumber
     request: Request
 
 
-class Reply(msgspec.Struct, frozen=True, array_like=True):
+class NumberedResponse(msgspec.Struct, frozen=True, array_like=True):
     """The response to the call with this number, or an unsolicited message."""
 
     number: CallNumber
     response: Response
 
 
-_CALL_CODEC: Final[encoding.StrictCodec[Call]] = encoding.StrictCodec(Call, "a call to a module")
-_REPLY_CODEC: Final[encoding.StrictCodec[Reply]] = encoding.StrictCodec(Reply, "a reply of a module")
+_CALL_CODEC: Final[encoding.StrictCodec[NumberedRequest]] = encoding.StrictCodec(NumberedRequest, "a call to a module")
+_REPLY_CODEC: Final[encoding.StrictCodec[NumberedResponse]] = encoding.StrictCodec(
+    NumberedResponse, "a reply of a module"
+)
 
 
 def expect_response(kind: type[A], response: Response) -> A:
@@ -592,20 +594,20 @@ def encode_changes_for_signing(incarnation: bytes, after: int, response: Forward
 
 def encode_call(number: int, request: Request) -> bytes:
     """Encode a request to a security module as a control message. The module's reply repeats ``number``."""
-    return _CONTROL_MESSAGE_PREFIX + _CALL_CODEC.encode(Call(number, request))
+    return _CONTROL_MESSAGE_PREFIX + _CALL_CODEC.encode(NumberedRequest(number, request))
 
 
-def decode_call(message: Buffer) -> Call:
+def decode_call(message: Buffer) -> NumberedRequest:
     """Decode the call in a control message; raises FormatError."""
     return _CALL_CODEC.decode(_strip_prefix(message))
 
 
 def encode_reply(number: int, response: Response) -> bytes:
     """Encode a reply as a control message."""
-    return _CONTROL_MESSAGE_PREFIX + _REPLY_CODEC.encode(Reply(number, response))
+    return _CONTROL_MESSAGE_PREFIX + _REPLY_CODEC.encode(NumberedResponse(number, response))
 
 
-def decode_reply(message: Buffer) -> Reply:
+def decode_reply(message: Buffer) -> NumberedResponse:
     """Decode the reply in a control message; raises FormatError."""
     return _REPLY_CODEC.decode(_strip_prefix(message))
 

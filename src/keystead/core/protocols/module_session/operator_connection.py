@@ -8,7 +8,11 @@ from typing import Final
 import msgspec
 
 from keystead.core.ports import Buffer
-from keystead.core.protocols.module_session.frame import ConnectionIdentity, FrameEndpoint, create_operator_endpoint
+from keystead.core.protocols.module_session.frame import (
+    ConnectionIdentity,
+    FrameSenderAndReceiver,
+    create_client_endpoint,
+)
 from keystead.core.protocols.module_session.handshake import Session
 from keystead.core.protocols.module_session.messages import (
     FRAME_MESSAGE_TYPE,
@@ -26,7 +30,7 @@ from keystead.core.protocols.module_session.messages import (
 from keystead.errors import FormatError, NotAttached
 
 
-class OperatorConnectionState(Enum):
+class ClientConnectionState(Enum):
     """State of a connection at the operator."""
 
     CONNECTING = "connecting"
@@ -36,7 +40,7 @@ class OperatorConnectionState(Enum):
     CLOSED = "closed"
 
 
-class OperatorConnectionEvent(Enum):
+class ClientConnectionTransition(Enum):
     """An event that changes the state of a connection."""
 
     GREETING = "greeting"
@@ -47,17 +51,17 @@ class OperatorConnectionEvent(Enum):
     END = "end"
 
 
-TRANSITIONS: Final[Mapping[tuple[OperatorConnectionState, OperatorConnectionEvent], OperatorConnectionState]] = {
-    (OperatorConnectionState.CONNECTING, OperatorConnectionEvent.GREETING): OperatorConnectionState.GREETED,
-    (OperatorConnectionState.CONNECTING, OperatorConnectionEvent.END): OperatorConnectionState.CLOSED,
-    (OperatorConnectionState.GREETED, OperatorConnectionEvent.ATTACH): OperatorConnectionState.ATTACHING,
-    (OperatorConnectionState.GREETED, OperatorConnectionEvent.END): OperatorConnectionState.CLOSED,
-    (OperatorConnectionState.ATTACHING, OperatorConnectionEvent.ATTACHED): OperatorConnectionState.ATTACHED,
-    (OperatorConnectionState.ATTACHING, OperatorConnectionEvent.REFUSAL): OperatorConnectionState.GREETED,
-    (OperatorConnectionState.ATTACHING, OperatorConnectionEvent.END): OperatorConnectionState.CLOSED,
-    (OperatorConnectionState.ATTACHED, OperatorConnectionEvent.FRAME): OperatorConnectionState.ATTACHED,
-    (OperatorConnectionState.ATTACHED, OperatorConnectionEvent.END): OperatorConnectionState.CLOSED,
-    (OperatorConnectionState.CLOSED, OperatorConnectionEvent.END): OperatorConnectionState.CLOSED,
+TRANSITIONS: Final[Mapping[tuple[ClientConnectionState, ClientConnectionTransition], ClientConnectionState]] = {
+    (ClientConnectionState.CONNECTING, ClientConnectionTransition.GREETING): ClientConnectionState.GREETED,
+    (ClientConnectionState.CONNECTING, ClientConnectionTransition.END): ClientConnectionState.CLOSED,
+    (ClientConnectionState.GREETED, ClientConnectionTransition.ATTACH): ClientConnectionState.ATTACHING,
+    (ClientConnectionState.GREETED, ClientConnectionTransition.END): ClientConnectionState.CLOSED,
+    (ClientConnectionState.ATTACHING, ClientConnectionTransition.ATTACHED): ClientConnectionState.ATTACHED,
+    (ClientConnectionState.ATTACHING, ClientConnectionTransition.REFUSAL): ClientConnectionState.GREETED,
+    (ClientConnectionState.ATTACHING, ClientConnectionTransition.END): ClientConnectionState.CLOSED,
+    (ClientConnectionState.ATTACHED, ClientConnectionTransition.FRAME): ClientConnectionState.ATTACHED,
+    (ClientConnectionState.ATTACHED, ClientConnectionTransition.END): ClientConnectionState.CLOSED,
+    (ClientConnectionState.CLOSED, ClientConnectionTransition.END): ClientConnectionState.CLOSED,
 }
 """Any other transition violates the protocol: close the connection and open a new one."""
 
@@ -83,13 +87,13 @@ class FrameRejectionEvent(msgspec.Struct, frozen=True):
     refusal: ErrorResponse
 
 
-class FrameResponseEvent(msgspec.Struct, frozen=True):
+class DecryptedResponseEvent(msgspec.Struct, frozen=True):
     """The response to the oldest pending frame."""
 
     content: bytearray
 
 
-ConnectionEvent = GreetingEvent | ReplyEvent | FrameRejectionEvent | FrameResponseEvent
+ConnectionEvent = GreetingEvent | ReplyEvent | FrameRejectionEvent | DecryptedResponseEvent
 
 
 class OperatorSideConnection:
@@ -101,11 +105,11 @@ class OperatorSideConnection:
     """
 
     def __init__(self) -> None:
-        self.state = OperatorConnectionState.CONNECTING
+        self.state = ClientConnectionState.CONNECTING
         self.greeting: Greeting | None = None
         self._pending_calls: deque[tuple[int, Request]] = deque()
         self._last_call = UNSOLICITED_CALL_NUMBER
-        self._frames: FrameEndpoint | None = None
+        self._frames: FrameSenderAndReceiver | None = None
 
     def encode_call(self, request: Request) -> bytes:
         """Return the message for a call. Responses arrive in the order of the calls."""
@@ -113,7 +117,7 @@ class OperatorSideConnection:
         self._pending_calls.append((self._last_call, request))
         return encode_call(self._last_call, request)
 
-    def attach(self, session: Session, client_nonce: bytes) -> bytes:
+    def attach_session(self, session: Session, client_nonce: bytes) -> bytes:
         """Return the message that asks the module to use this session for the connection.
 
         ``client_nonce`` is 16 new random bytes. Raises FormatError if the module has not sent its first message (the
@@ -121,8 +125,8 @@ class OperatorSideConnection:
         """
         if self.greeting is None:
             raise FormatError("the module has not sent its greeting")
-        self._transition(OperatorConnectionEvent.ATTACH)
-        self._frames = create_operator_endpoint(
+        self._transition(ClientConnectionTransition.ATTACH)
+        self._frames = create_client_endpoint(
             session.key.view, ConnectionIdentity.from_greeting(self.greeting, client_nonce)
         )
         return self.encode_call(Attach(session.operator, session.operator_key_token, client_nonce))
@@ -132,7 +136,7 @@ class OperatorSideConnection:
 
         Raises NotAttached if the connection has no session yet, and SessionExpired.
         """
-        if self._frames is None or self.state is not OperatorConnectionState.ATTACHED:
+        if self._frames is None or self.state is not ClientConnectionState.ATTACHED:
             raise NotAttached("no session is attached to this connection")
         return self._frames.sender.seal(content)
 
@@ -142,9 +146,9 @@ class OperatorSideConnection:
         Raises a Refusal if the message violates the protocol. The caller must then disconnect.
         """
         if get_message_kind(message) == FRAME_MESSAGE_TYPE:
-            if self._frames is None or self.state is not OperatorConnectionState.ATTACHED:
+            if self._frames is None or self.state is not ClientConnectionState.ATTACHED:
                 raise NotAttached("the module sent an encrypted message before the connection had a session")
-            return FrameResponseEvent(self._frames.receiver.open(message))
+            return DecryptedResponseEvent(self._frames.receiver.open(message))
         reply = decode_reply(message)
         if reply.number == UNSOLICITED_CALL_NUMBER:
             return self._handle_unsolicited_reply(reply.response)
@@ -153,15 +157,15 @@ class OperatorSideConnection:
         _, request = self._pending_calls.popleft()
         if isinstance(request, Attach):
             self._transition(
-                OperatorConnectionEvent.ATTACHED
+                ClientConnectionTransition.ATTACHED
                 if isinstance(reply.response, AttachResponse)
-                else OperatorConnectionEvent.REFUSAL
+                else ClientConnectionTransition.REFUSAL
             )
         return ReplyEvent(reply.response)
 
     def close(self) -> None:
         """Close the connection and discard its keys."""
-        self._transition(OperatorConnectionEvent.END)
+        self._transition(ClientConnectionTransition.END)
         self._frames = None
 
     def _handle_unsolicited_reply(self, response: Response) -> ConnectionEvent:
@@ -169,11 +173,11 @@ class OperatorSideConnection:
             return FrameRejectionEvent(response)
         if not isinstance(response, Greeting):
             raise FormatError("the module sent a reply although no call was pending")
-        self._transition(OperatorConnectionEvent.GREETING)
+        self._transition(ClientConnectionTransition.GREETING)
         self.greeting = response
         return GreetingEvent(response)
 
-    def _transition(self, event: OperatorConnectionEvent) -> None:
+    def _transition(self, event: ClientConnectionTransition) -> None:
         after = TRANSITIONS.get((self.state, event))
         if after is None:
             raise FormatError(f"the event '{event.value}' is not allowed in the connection state '{self.state.value}'")

@@ -17,7 +17,7 @@ from keystead.errors import REFUSAL_CLASSES_BY_WIRE_CODE, FormatError, Refusal
 
 REWRAP_FRAME_TYPE: Final = 2
 """The first byte of the content of a RewrapRequest or RewrapResponse."""
-USAGE_FRAME_TYPE: Final = 3
+DOMAIN_KEY_USAGE_FRAME_TYPE: Final = 3
 """The first byte of a DomainKeyUsageResponse, and the only byte of the request for it."""
 MAX_RECORDS_PER_REWRAP_REQUEST: Final = 256
 
@@ -37,7 +37,7 @@ class RewrapRequest(msgspec.Struct, frozen=True, array_like=True, gc=False):
     records: Annotated[tuple[WrappedKeyRecord, ...], msgspec.Meta(max_length=MAX_RECORDS_PER_REWRAP_REQUEST)]
 
 
-class RewrappedKey(msgspec.Struct, frozen=True, array_like=True, gc=False):
+class KeyRewrapResult(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """The outcome for one record."""
 
     change: KeyChange | None = None
@@ -55,7 +55,7 @@ class RewrappedKey(msgspec.Struct, frozen=True, array_like=True, gc=False):
 class RewrapResponse(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """One outcome per record, in order."""
 
-    outcomes: tuple[RewrappedKey, ...]
+    outcomes: tuple[KeyRewrapResult, ...]
     customer_request_count: Count
     """The number of customers' requests since the previous rewrap frame."""
 
@@ -91,7 +91,7 @@ def decode_rewrap_request(content: Buffer) -> RewrapRequest:
     return _REQUEST_CODEC.decode(strip_content_type_byte(REWRAP_FRAME_TYPE, content))
 
 
-def encode_rewrap_response(outcomes: tuple[RewrappedKey, ...], customer_request_count: int) -> bytes:
+def encode_rewrap_response(outcomes: tuple[KeyRewrapResult, ...], customer_request_count: int) -> bytes:
     """Encode the results of a rewrap request, as the content of a frame."""
     return bytes((REWRAP_FRAME_TYPE,)) + _RESPONSE_CODEC.encode(RewrapResponse(outcomes, customer_request_count))
 
@@ -101,25 +101,25 @@ def decode_rewrap_response(content: Buffer) -> RewrapResponse:
     return _RESPONSE_CODEC.decode(strip_content_type_byte(REWRAP_FRAME_TYPE, content))
 
 
-def encode_usage_request() -> bytes:
+def encode_domain_key_usage_request() -> bytes:
     """Encode the request that asks a security module how often it has used each domain key."""
-    return bytes((USAGE_FRAME_TYPE,))
+    return bytes((DOMAIN_KEY_USAGE_FRAME_TYPE,))
 
 
-def decode_usage_request(content: Buffer) -> None:
+def validate_domain_key_usage_request(content: Buffer) -> None:
     """Raise FormatError unless ``content`` is a valid request for the domain keys' usage counters.
 
     The request has no parameters, so there is nothing to return.
     """
-    if len(strip_content_type_byte(USAGE_FRAME_TYPE, content)) > 0:
+    if len(strip_content_type_byte(DOMAIN_KEY_USAGE_FRAME_TYPE, content)) > 0:
         raise FormatError("the request for domain key usage counters has unexpected trailing bytes")
 
 
-def encode_usage_response(usages: tuple[DomainKeyUsage, ...]) -> bytes:
+def encode_domain_key_usage_response(usages: tuple[DomainKeyUsage, ...]) -> bytes:
     """Encode a module's domain key usage counters, as the content of a frame."""
-    return bytes((USAGE_FRAME_TYPE,)) + _DOMAIN_KEY_USAGE_CODEC.encode(DomainKeyUsageResponse(usages))
+    return bytes((DOMAIN_KEY_USAGE_FRAME_TYPE,)) + _DOMAIN_KEY_USAGE_CODEC.encode(DomainKeyUsageResponse(usages))
 
 
-def decode_usage_response(content: Buffer) -> DomainKeyUsageResponse:
+def decode_domain_key_usage_response(content: Buffer) -> DomainKeyUsageResponse:
     """Return the usage counters in a response frame; raises FormatError."""
-    return _DOMAIN_KEY_USAGE_CODEC.decode(strip_content_type_byte(USAGE_FRAME_TYPE, content))
+    return _DOMAIN_KEY_USAGE_CODEC.decode(strip_content_type_byte(DOMAIN_KEY_USAGE_FRAME_TYPE, content))

@@ -26,18 +26,20 @@ else:
 KMS_REQUEST_FRAME_TYPE: Final = 1
 """The first byte of the content of a RequestFrame or ResponseFrame."""
 MAX_ITEMS_PER_FRAME: Final = 64
-MAX_KEY_STORE_REQUESTS: Final = 4
+MAX_KEY_STORE_CALLS_PER_REQUEST: Final = 4
 """Maximum number of key store responses in one request. No operation needs more than two."""
-KeyStoreResponses: TypeAlias = Annotated[tuple[bytes, ...], msgspec.Meta(max_length=MAX_KEY_STORE_REQUESTS)]
-OUTDATED_RECORDS_CODE: Final = "Outdated"
+KeyStoreResponses: TypeAlias = Annotated[tuple[bytes, ...], msgspec.Meta(max_length=MAX_KEY_STORE_CALLS_PER_REQUEST)]
+OUTDATED_RECORDS_ERROR_CODE: Final = "Outdated"
 """The request's records were outdated: read them again and resubmit. Not an AWS error code."""
 BATCH_UNFINISHED_CODE: Final = "Unfinished"
 """A batch is partly done, and the body has the results so far. Resubmit it with ``resume_batch``."""
-NOT_READY_CODE: Final = "NotReady"
+NOT_READY_ERROR_CODE: Final = "NotReady"
 """The module is not ready for the request: resubmit it shortly. Not an AWS error code."""
-UNCONFIRMED_MATERIAL_CODE: Final = "Unconfirmed"
+UNCONFIRMED_MATERIAL_ERROR_CODE: Final = "Unconfirmed"
 """New key material may not be stored durably yet: confirm that it is, and resubmit. Not an AWS error code."""
-RETRYABLE_ERROR_CODES: Final = frozenset((OUTDATED_RECORDS_CODE, NOT_READY_CODE, UNCONFIRMED_MATERIAL_CODE))
+RETRYABLE_ERROR_CODES: Final = frozenset(
+    (OUTDATED_RECORDS_ERROR_CODE, NOT_READY_ERROR_CODE, UNCONFIRMED_MATERIAL_ERROR_CODE)
+)
 _encoder: Final = msgspec.msgpack.Encoder()
 _KMS_REQUEST_FRAME_PREFIX: Final = bytes((KMS_REQUEST_FRAME_TYPE,))
 _FINISHED_ITEM_COUNT_BYTES: Final = 4
@@ -151,7 +153,7 @@ def pack_requests_into_frame(requests: Iterable[tuple[WorkItem, bytes]], max_byt
     items: list[EncodedWorkItem] = []
     for item, voucher in requests:
         before = len(records)
-        keys = tuple([_intern_record(record, records, indexes) for record in item.keys])
+        keys = tuple([_find_or_add_key_record(record, records, indexes) for record in item.keys])
         max_bytes -= len(item.proof) + len(item.body)
         for record in records[before:]:
             max_bytes -= len(record.head)
@@ -218,7 +220,7 @@ def encode_response_frame(outcomes: ResponseFrame) -> bytearray:
     """
     if not any(type(outcome.body) is bytearray for outcome in outcomes.outcomes):
         return bytearray(_KMS_REQUEST_FRAME_PREFIX + _RESPONSE_CODEC.encode(outcomes))
-    parts = [_encoder.encode(_zero_secret_body(outcome)) for outcome in outcomes.outcomes]
+    parts = [_encoder.encode(_replace_secret_with_zeros(outcome)) for outcome in outcomes.outcomes]
     content = bytearray(_KMS_REQUEST_FRAME_PREFIX + _encoder.encode([list(map(msgspec.Raw, parts))]))
     end = len(content) - sum(map(len, parts))
     for outcome, part in zip(outcomes.outcomes, parts, strict=True):
@@ -230,7 +232,7 @@ def encode_response_frame(outcomes: ResponseFrame) -> bytearray:
     return content
 
 
-def _zero_secret_body(outcome: WorkItemResult) -> WorkItemResult:
+def _replace_secret_with_zeros(outcome: WorkItemResult) -> WorkItemResult:
     return replace(outcome, body=bytes(len(outcome.body))) if type(outcome.body) is bytearray else outcome
 
 
@@ -239,7 +241,7 @@ def decode_response_frame(content: Buffer) -> ResponseFrame:
     return _RESPONSE_CODEC.decode(strip_content_type_byte(KMS_REQUEST_FRAME_TYPE, content))
 
 
-def _intern_record(record: KeyRecord, records: list[KeyRecord], indexes: dict[tuple[object, ...], int]) -> int:
+def _find_or_add_key_record(record: KeyRecord, records: list[KeyRecord], indexes: dict[tuple[object, ...], int]) -> int:
     """Return the index of a key record in ``records``, and append the record unless an equal one is there already.
 
     ``indexes`` is a lookup table that avoids a linear search. Its keys consist of a record's encrypted metadata,

@@ -63,7 +63,11 @@ def parse_authorization_header(header: str) -> tuple[Authorization, bytes]:
     fields = _parse_fields(rest, header)
     access_key_id, date, region, service = _parse_credential(fields["Credential"], algorithm)
     signature = fields["Signature"].encode("latin-1")
-    if not (is_signature(signature) if algorithm == ALGORITHM else _is_asymmetric_signature(signature)):
+    if not (
+        is_well_formed_sigv4_signature(signature)
+        if algorithm == ALGORITHM
+        else _is_well_formed_sigv4a_signature(signature)
+    ):
         raise build_signature_mismatch_error()
     claims = Authorization(
         access_key_id=access_key_id,
@@ -76,12 +80,12 @@ def parse_authorization_header(header: str) -> tuple[Authorization, bytes]:
     return claims, signature
 
 
-def is_signature(text: bytes) -> bool:
+def is_well_formed_sigv4_signature(text: bytes) -> bool:
     """Whether the bytes have the format of a Version 4 signature."""
     return len(text) == SIGNATURE_HEX_DIGITS and not text.translate(None, _HEX_DIGITS)
 
 
-def _is_asymmetric_signature(text: bytes) -> bool:
+def _is_well_formed_sigv4a_signature(text: bytes) -> bool:
     """Whether the bytes look like a hex Signature Version 4A signature, which is longer than a Version 4 one."""
     fits = SIGNATURE_HEX_DIGITS < len(text) <= _MAX_ASYMMETRIC_SIGNATURE_HEX_DIGITS and len(text) % 2 == 0
     return fits and not text.translate(None, _HEX_DIGITS)

@@ -111,7 +111,7 @@ class HeaderLayout(msgspec.Struct, frozen=True, gc=False):
 
 
 @lru_cache(_MAX_CACHE_ENTRIES)
-def parse_header_layout(names: bytes) -> HeaderLayout:
+def index_header_names(names: bytes) -> HeaderLayout:
     """Work out where each header is in a request with these header names, and which headers are repeated.
 
     Raises ServiceError IncompleteSignatureException if a header that must be unambiguous is repeated: another parser

@@ -20,7 +20,7 @@ from keystead.core.encoding import Bytes32
 from keystead.core.protocols.sigv4.authorization import (
     ALGORITHM,
     Authorization,
-    is_signature,
+    is_well_formed_sigv4_signature,
     parse_authorization_header,
 )
 from keystead.core.protocols.sigv4.canonical import derive_signing_key
@@ -64,7 +64,7 @@ class SignedChunks(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """Whether this is the single chunk that holds the trailing headers."""
 
 
-class SignatureClaims(msgspec.Struct, frozen=True, gc=False):
+class S3SignatureFields(msgspec.Struct, frozen=True, gc=False):
     """The signature fields of an S3 request. They can be trusted only after ``verify``."""
 
     authorization: Authorization
@@ -89,7 +89,7 @@ class SignatureClaims(msgspec.Struct, frozen=True, gc=False):
         """The string that was signed. Only meaningful after ``verify``."""
         return self.candidate_strings[0]
 
-    def verify(self, key: Mac) -> "SignatureClaims":
+    def verify(self, key: Mac) -> "S3SignatureFields":
         """Verify the signature against each string that the client may have signed.
 
         Returns a copy of this object in which ``string_to_sign`` is the string that matched. Each comparison takes
@@ -112,7 +112,7 @@ class SignatureClaims(msgspec.Struct, frozen=True, gc=False):
             string_to_sign = "\n".join([part for part in parts if part]).encode("latin-1")
             previous = key.compute_tag(string_to_sign).hex()
         signature = chunks.signature.encode("latin-1", "replace")
-        if not is_signature(signature):
+        if not is_well_formed_sigv4_signature(signature):
             raise _build_signature_mismatch_error()
         _verify_signature(key, signature, string_to_sign)
 
@@ -140,7 +140,7 @@ def parse_s3_signature(
     now: int,
     max_url_seconds: int = MAX_PRESIGNED_URL_SECONDS,
     max_age_ms: int = MAX_S3_TIME_SKEW_MS,
-) -> SignatureClaims:
+) -> S3SignatureFields:
     """Parse the signature fields of an S3 request, and perform every check that needs no secret.
 
     ``headers`` maps lower-case names to values, and the values of a repeated header are joined by commas.
@@ -164,7 +164,7 @@ def parse_s3_signature(
     if not -MAX_S3_TIME_SKEW_MS <= now - issued <= max_age_ms:
         raise _build_clock_skew_error()
     token = headers.get("x-amz-security-token")
-    return SignatureClaims(
+    return S3SignatureFields(
         authorization,
         signature,
         None if token is None else token.encode("latin-1"),
@@ -184,7 +184,7 @@ def _parse_presigned_url(
     parameters: Mapping[bytes, bytes],
     now: int,
     max_url_seconds: int,
-) -> SignatureClaims:
+) -> S3SignatureFields:
     """Parse the signature fields in a presigned URL's query string, and check that the URL has not expired."""
 
     def get_parameter(name: str) -> str:
@@ -215,7 +215,7 @@ def _parse_presigned_url(
     payload = headers.get(PAYLOAD_HASH_HEADER, UNSIGNED_PAYLOAD)
     token = get_parameter("Security-Token")
     signed_query = b"&".join(part for part in query.split(b"&") if part.partition(b"=")[0] != _SIGNATURE_PARAMETER)
-    return SignatureClaims(
+    return S3SignatureFields(
         authorization,
         signature_bytes,
         token.encode("latin-1") if token else None,
@@ -235,7 +235,7 @@ def _parse_authorization(header: str) -> tuple[Authorization, bytes]:
         if error.code == "UnrecognizedClientException":
             raise build_unknown_access_key_error() from None
         raise ServiceError("AuthorizationHeaderMalformed", error.message) from None
-    if not is_signature(signature) or authorization.service != S3_SERVICE_NAME:
+    if not is_well_formed_sigv4_signature(signature) or authorization.service != S3_SERVICE_NAME:
         raise ServiceError(
             "AuthorizationHeaderMalformed", f"The authorization is malformed; the service must be '{S3_SERVICE_NAME}'."
         )
@@ -331,11 +331,13 @@ def _canonicalize_path(path: bytes) -> str:
 def _canonicalize_query(query: bytes) -> str:
     if not query:
         return ""
-    pairs = sorted(tuple(map(_normalize_quoting, part.partition(b"=")[::2])) for part in query.split(b"&") if part)
+    pairs = sorted(
+        tuple(map(_normalize_percent_encoding, part.partition(b"=")[::2])) for part in query.split(b"&") if part
+    )
     return "&".join([f"{name}={value}" for name, value in pairs])
 
 
-def _normalize_quoting(part: bytes) -> str:
+def _normalize_percent_encoding(part: bytes) -> str:
     return quote_from_bytes(unquote_to_bytes(part), _UNRESERVED_CHARACTERS)
 
 

@@ -15,7 +15,7 @@ from keystead.core.protocols.sigv4.authorization import (
     SIGNATURE_HEX_DIGITS,
     Authorization,
     build_signature_mismatch_error,
-    is_signature,
+    is_well_formed_sigv4_signature,
     parse_authorization_header,
 )
 from keystead.core.protocols.sigv4.canonical import (
@@ -23,7 +23,7 @@ from keystead.core.protocols.sigv4.canonical import (
     RequestTemplate,
     SignedRequest,
     build_request_template,
-    parse_header_layout,
+    index_header_names,
 )
 from keystead.errors import ServiceError, SignatureError
 from keystead.primitives import client_keys
@@ -32,7 +32,7 @@ from keystead.primitives.digest import Mac
 KMS_SIGNING_NAME: Final = "kms"
 STS_SIGNING_NAME: Final = "sts"
 IAM_SIGNING_NAME: Final = "iam"
-MAX_CACHED_TEMPLATES: Final = 4_096
+MAX_CACHED_CANONICAL_REQUESTS: Final = 4_096
 _MAX_CACHE_KEY_BYTES: Final = 1_024
 """Longer headers are parsed on every request, so that they cannot fill the memory."""
 _SIGNATURE_FIELD: Final = b"Signature="
@@ -75,12 +75,12 @@ class RequestTemplateCache:
         claims, signature = header[:-SIGNATURE_HEX_DIGITS], header[-SIGNATURE_HEX_DIGITS:]
         cache_key = (claims, request.names, request.query)
         template = self._cache.get(cache_key)
-        if template is None or not is_signature(signature):
+        if template is None or not is_well_formed_sigv4_signature(signature):
             template, signature = self._parse(request, header.decode("latin-1"))
             # Only Version 4 requests are cached, and only their signatures have this length. Version 4A takes its
             # region from a header value, which is not part of the cache key.
             if claims.endswith(_SIGNATURE_FIELD) and sum(map(len, cache_key)) <= _MAX_CACHE_KEY_BYTES:
-                if len(self._cache) >= MAX_CACHED_TEMPLATES:
+                if len(self._cache) >= MAX_CACHED_CANONICAL_REQUESTS:
                     self._cache.clear()
                 self._cache[cache_key] = template
         return template, signature
@@ -89,7 +89,7 @@ class RequestTemplateCache:
         if b"x-amz-signature=" in request.query.lower():
             raise _build_missing_token_error()
         authorization, signature = parse_authorization_header(header)
-        headers = parse_header_layout(request.names)
+        headers = index_header_names(request.names)
         indexes = headers.indexes
         if authorization.is_asymmetric:
             _check_signed_headers(authorization.signed_headers, indexes, _SIGV4A_REQUIRED_SIGNED_HEADERS)
@@ -166,7 +166,7 @@ def parse_signed_request(request: SignedRequest, templates: RequestTemplateCache
     ``now`` is in milliseconds. Raises ServiceError: MissingAuthenticationTokenException, IncompleteSignatureException,
     InvalidSignatureException (scope, time, an unsigned header that must be signed), UnrecognizedClientException.
     """
-    headers = parse_header_layout(request.names)
+    headers = index_header_names(request.names)
     values = headers.merge_repeated(request.values)
     authorization, date, other_date, token, target, agent = headers.extract((*values, None))
     template, signature = templates.get_template(request, authorization)

@@ -41,7 +41,7 @@ class HostFiles:
         self._store_source = store_source
         self._open_disk = open_disk
 
-    def read_state(self) -> DomainState:
+    def read_domain_state(self) -> DomainState:
         """Return the domain's current members, operators and rules, as verified from this host's files."""
         self._domain.refresh()
         return self._domain.state
@@ -56,11 +56,11 @@ class HostFiles:
         names += [path.name for path in self._documents.glob(f"promise-{version:08d}-*[0-9a-f]")]
         return {name: content for name in names if (content := self._document_disk.read(name)) is not None}
 
-    def read_installing_token(self) -> bytes | None:
+    def read_pending_domain_token(self) -> bytes | None:
         """Return the domain token whose installation began last, or None."""
-        return self._document_disk.read(domain_directory.INSTALLING_TOKEN_FILE)
+        return self._document_disk.read(domain_directory.PENDING_DOMAIN_TOKEN_FILE)
 
-    async def read_sealed_stores(self) -> dict[str, bytes]:
+    async def read_identity_and_key_store_files(self) -> dict[str, bytes]:
         """Return this host's identity store and key store registry, both still encrypted, by name.
 
         Raises RepositoryUnavailable if they are in the shared database and it cannot be read.

@@ -44,10 +44,10 @@ class ContinuousBackup:
             return
         shipper = self._shipper
         complete_at = self._complete_at_start if shipper is None else shipper.complete_at
-        yield metrics.CONTINUOUS_BACKUP_LAG.sample(max(self._clock.now() - complete_at, 0) / 1000)
-        yield metrics.CONTINUOUS_BACKUP_FAILING.sample(self._is_failing)
+        yield metrics.CONTINUOUS_BACKUP_LAG_METRIC.sample(max(self._clock.now() - complete_at, 0) / 1000)
+        yield metrics.CONTINUOUS_BACKUP_FAILING_METRIC.sample(self._is_failing)
         yield metrics.FULL_BACKUP_NEEDED_METRIC.sample(shipper is not None and shipper.needs_full_backup)
-        yield metrics.HOST_OLDER_THAN_BACKUP_METRIC.sample(shipper is not None and shipper.was_rolled_back)
+        yield metrics.HOST_ROLLBACK_DETECTED_METRIC.sample(shipper is not None and shipper.was_rolled_back)
 
     async def run(self) -> None:
         """Run the continuous backup according to its current settings, until cancelled."""
@@ -83,7 +83,7 @@ class ContinuousBackup:
             decoded = state_files.decode_state_file(state_files.SETTINGS_FILE, settings, BackupSettings)
             self._shipper = await self._build_shipper(decoded)
         try:
-            return await self._shipper.ship()
+            return await self._shipper.upload_next_segment()
         finally:
             await self._shipper.check_full_backup()
 

@@ -12,8 +12,8 @@ import msgspec
 from msgspec.structs import replace
 
 from keystead.core.backup_segments import (
-    JOURNAL_START_CHECKPOINT,
-    NO_SEGMENT_REFERENCE,
+    EMPTY_JOURNAL_CHECKPOINT,
+    NULL_SEGMENT_REFERENCE,
     Segment,
     SegmentChain,
     derive_stream_id,
@@ -22,7 +22,7 @@ from keystead.core.journal import Checkpoint, JournalEntry
 from keystead.core.ports import Clock, Disk, Randomness
 from keystead.errors import ChangesStopped, FormatError, KeysteadError
 from keystead.persistence.database import Database
-from keystead.persistence.domain_directory import INSTALLING_TOKEN_FILE
+from keystead.persistence.domain_directory import PENDING_DOMAIN_TOKEN_FILE
 from keystead.persistence.journal import SqlJournal, contains_checkpoint
 from keystead.persistence.lost_changes import JournalComparisonOutcome, compare_with_journal_copy, summarize_losses
 from keystead.persistence.sealed_file import parse_header
@@ -67,7 +67,7 @@ class JournalShipper:
         self._report = context.report
         self._journal = SqlJournal(context.database)
         stream_id = derive_stream_id(settings.stream_key)
-        self._progress = BackupProgress(stream_id, NO_SEGMENT_REFERENCE, settings.written, settings.written)
+        self._progress = BackupProgress(stream_id, NULL_SEGMENT_REFERENCE, settings.written, settings.written)
         stored = self._read_state_file(state_files.PROGRESS_FILE, BackupProgress)
         if stored is not None and stored.stream_id == stream_id:
             self._progress = replace(stored, settings_written=settings.written)
@@ -86,7 +86,7 @@ class JournalShipper:
         self._shipped_files: dict[str, bytes] = {}
         """The last uploaded content of each file that is overwritten when it changes, by file name."""
 
-    async def ship(self) -> bool:
+    async def upload_next_segment(self) -> bool:
         """Write a segment if one is due; return whether the target is now up to date.
 
         Raises KeysteadError and OSError. The next call then starts by reading the target again.
@@ -127,7 +127,9 @@ class JournalShipper:
         self.needs_full_backup = record is None or self.was_rolled_back or not await self._can_continue(record, chain)
 
     async def _can_continue(self, record: FullBackupRecord, chain: SegmentChain | None) -> bool:
-        if not record.has_current_keys(self._files.read_state(), await self._files.read_sealed_stores()):
+        if not record.has_current_keys(
+            self._files.read_domain_state(), await self._files.read_identity_and_key_store_files()
+        ):
             return False
         position = record.checkpoint.position
         if chain is not None and position < chain.base_position:
@@ -143,7 +145,7 @@ class JournalShipper:
         numbers = await run_in_thread(self._store.list_numbers, max(own.number - 1, 0))
         newest = await run_in_thread(self._store.read_newest, numbers)
         try:
-            is_continued = newest is not None and await self._check_database(newest)
+            is_continued = newest is not None and await self._can_resume_after_segment(newest)
         finally:  # lost keys and lost users are reported independently
             if (
                 newest is not None
@@ -153,7 +155,7 @@ class JournalShipper:
                 self._rollback_found = True
                 self._report("host_rolled_back", backup_time=newest.segment.time)
         is_continued = is_continued and not self._rollback_found
-        if not is_continued and own != NO_SEGMENT_REFERENCE:
+        if not is_continued and own != NULL_SEGMENT_REFERENCE:
             reason = "the target has lost segments" if newest is None else "this host does not continue the target"
             self._report("backup_chain_ended", reason=reason)
         self._last, self._shipped_files = newest if is_continued else None, {}
@@ -171,14 +173,16 @@ class JournalShipper:
         own = self._progress
         # After a crash, the progress file is at most one segment behind the target. If it is further behind, the host's
         # files come from an old snapshot, even if later changes have raised their version counters (generations) again.
-        is_snapshot = own.segment != NO_SEGMENT_REFERENCE and segment.previous.number > own.segment.number
+        is_snapshot = own.segment != NULL_SEGMENT_REFERENCE and segment.previous.number > own.segment.number
         generations = (
-            own.generations if is_snapshot else _read_store_generation_numbers(await self._files.read_sealed_stores())
+            own.generations
+            if is_snapshot
+            else _read_versions_of_encrypted_files(await self._files.read_identity_and_key_store_files())
         )
         has_newer_register = any(newest > generations.get(name, 0) for name, newest in segment.generations.items())
-        return has_newer_register or segment.domain_version > self._files.read_state().version
+        return has_newer_register or segment.domain_version > self._files.read_domain_state().version
 
-    async def _check_database(self, newest: StoredSegment) -> bool:
+    async def _can_resume_after_segment(self, newest: StoredSegment) -> bool:
         """Return whether the database's change journal picks up where the newest backup segment ends.
 
         Raises ChangesStopped if the backup contains changes that the database has lost.
@@ -224,7 +228,7 @@ class JournalShipper:
             chain=SegmentChain(self._next_number, now, after.position, self._rollback_found)
             if last is None
             else last.chain,
-            previous=NO_SEGMENT_REFERENCE if self._last is None else self._last.link,
+            previous=NULL_SEGMENT_REFERENCE if self._last is None else self._last.link,
             time=now,
             after=after,
             entries=entries,
@@ -242,13 +246,15 @@ class JournalShipper:
         encrypted under.
         """
         version, documents, is_complete = self._read_documents(segment.domain_version)
-        registers = self._select_changed_files(await self._files.read_sealed_stores()) if is_complete else {}
+        registers = (
+            self._select_changed_files(await self._files.read_identity_and_key_store_files()) if is_complete else {}
+        )
         return replace(
             segment,
             time=self._context.clock.now(),
             is_complete=is_complete,
             domain_version=version,
-            generations=segment.generations | _read_store_generation_numbers(registers),
+            generations=segment.generations | _read_versions_of_encrypted_files(registers),
             documents=documents,
             registers=registers,
         )
@@ -260,11 +266,11 @@ class JournalShipper:
         If ``after`` is None, reading starts at the oldest entry. Returns None if the journal does not contain that
         checkpoint.
         """
-        newest = await self._journal.read_newest() or JOURNAL_START_CHECKPOINT
+        newest = await self._journal.read_newest() or EMPTY_JOURNAL_CHECKPOINT
         entries: list[JournalEntry] = []
-        reached, size = after or JOURNAL_START_CHECKPOINT, 0
+        reached, size = after or EMPTY_JOURNAL_CHECKPOINT, 0
         while reached != newest and size < TARGET_SEGMENT_BYTES:
-            batch = await self._journal.read_durable(None if reached == JOURNAL_START_CHECKPOINT else reached)
+            batch = await self._journal.read_durable_entries(None if reached == EMPTY_JOURNAL_CHECKPOINT else reached)
             if not batch:
                 return None
             entries += batch
@@ -284,9 +290,9 @@ class JournalShipper:
         """
         # Read the token that is being installed first. The next token replaces it only after it has been published as
         # installed, so one of the two reads always finds it.
-        installing = self._files.read_installing_token()
-        newest = self._files.read_state().version
-        documents = {} if installing is None else self._select_changed_files({INSTALLING_TOKEN_FILE: installing})
+        installing = self._files.read_pending_domain_token()
+        newest = self._files.read_domain_state().version
+        documents = {} if installing is None else self._select_changed_files({PENDING_DOMAIN_TOKEN_FILE: installing})
         while version < newest and sum(map(len, documents.values())) < TARGET_SEGMENT_BYTES:
             version += 1
             documents |= self._files.read_domain_version_files(version)
@@ -302,13 +308,13 @@ class JournalShipper:
         return has_changes or abs(segment.time - self._last.segment.time) >= HEARTBEAT_INTERVAL_MS
 
     async def _write(self, segment: Segment) -> None:
-        nonce = self._context.randomness.token(NONCE_BYTES)
+        nonce = self._context.randomness.generate_bytes(NONCE_BYTES)
         self._last = await run_in_thread(self._store.write, self._next_number, segment, nonce)
         self._next_number += 1
         self._rollback_found = False  # from now on, the uploaded chain records the rollback
         self._shipped_files |= segment.registers
-        if segment.is_complete and INSTALLING_TOKEN_FILE in segment.documents:
-            self._shipped_files[INSTALLING_TOKEN_FILE] = segment.documents[INSTALLING_TOKEN_FILE]
+        if segment.is_complete and PENDING_DOMAIN_TOKEN_FILE in segment.documents:
+            self._shipped_files[PENDING_DOMAIN_TOKEN_FILE] = segment.documents[PENDING_DOMAIN_TOKEN_FILE]
         complete_at = segment.time if segment.is_complete else self.complete_at
         self._progress = replace(
             self._progress, segment=self._last.link, complete_at=complete_at, generations=segment.generations
@@ -338,13 +344,13 @@ class _BackedUpJournal:
             for entry in reversed(segment.entries):
                 yield entry
             link = segment.previous
-            stored = None if link == NO_SEGMENT_REFERENCE else await run_in_thread(self._store.read, link.number)
+            stored = None if link == NULL_SEGMENT_REFERENCE else await run_in_thread(self._store.read, link.number)
             if stored is None or stored.link != link:
                 return
             segment = stored.segment
 
 
-def _read_store_generation_numbers(stores: Mapping[str, bytes]) -> dict[str, int]:
+def _read_versions_of_encrypted_files(stores: Mapping[str, bytes]) -> dict[str, int]:
     return {name: parse_header(sealed).generation for name, sealed in stores.items()}
 
 

@@ -18,7 +18,7 @@ StreamKey: TypeAlias = Annotated[bytes, msgspec.Meta(min_length=STREAM_KEY_BYTES
 SETTINGS_FILE: Final = "continuous-backup.settings"
 PROGRESS_FILE: Final = "continuous-backup.progress"
 LAST_FULL_BACKUP_FILE: Final = "continuous-backup.last-full"
-RESTORE_START_FILE: Final = "continuous-backup.start"
+STARTING_POINT_FOR_RESTORE_FILE: Final = "continuous-backup.start"
 HOST_ONLY_FILES: Final = frozenset({SETTINGS_FILE, PROGRESS_FILE, LAST_FULL_BACKUP_FILE})
 """Left out of full backups, so that a restored copy never writes to the target of the original."""
 
@@ -91,10 +91,10 @@ class FullBackupRecord(msgspec.Struct, frozen=True):
         store or the key store registry is now encrypted under a key that the backup lacks.
         """
         has_register_keys = list_store_key_ids(registers).items() <= self.register_keys.items()
-        return has_register_keys and self.domain_parts <= list_key_module_and_operator_ids(state)
+        return has_register_keys and self.domain_parts <= list_ids_in_domain_state(state)
 
 
-def list_key_module_and_operator_ids(state: DomainState) -> frozenset[str]:
+def list_ids_in_domain_state(state: DomainState) -> frozenset[str]:
     """Return the IDs of the domain's keys, modules and operators.
 
     A full backup becomes outdated as soon as any of these is removed from the domain.

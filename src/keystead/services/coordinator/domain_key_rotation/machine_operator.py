@@ -5,25 +5,25 @@ from typing import Final
 from keystead.core.domain import change_request, quorum
 from keystead.core.domain.change_request import REQUEST_KINDS, ApprovedRequest, ChangeRequest, DomainChange
 from keystead.core.ports import Clock, Randomness
-from keystead.core.protocols.coordination import sign_install_token_request
+from keystead.core.protocols.coordination import sign_request_to_install_token
 from keystead.core.protocols.module_session.messages import DomainTokenResponse, Propose, expect_response
 from keystead.errors import PeerUnavailable, Refusal
 from keystead.services.coordinator.installation.coordinator import Coordinator
-from keystead.transport.modules.frame_client import FrameClient
+from keystead.transport.modules.frame_client import ModuleBatchClient
 from keystead.transport.modules.session_keeper import OperatorIdentity
 
 REQUEST_LIFETIME_MS: Final = 600_000
 _NONCE_BYTES: Final = 16
 
 
-class MachineOperator:
+class AutomaticChangeSubmitter:
     """Signs domain change requests, has a module build the domain token, and submits that to this coordinator."""
 
     def __init__(
         self,
         identity: OperatorIdentity,
         coordinator: Coordinator,
-        frame_client: FrameClient,
+        frame_client: ModuleBatchClient,
         clock: Clock,
         randomness: Randomness,
     ) -> None:
@@ -43,12 +43,12 @@ class MachineOperator:
         operator_id = self._identity.operator
         quorum.require_quorum(state.rules.get_rule(REQUEST_KINDS[type(change)]), {operator_id})
         expires = self._clock.now() + REQUEST_LIFETIME_MS
-        nonce = self._randomness.token(_NONCE_BYTES)
+        nonce = self._randomness.generate_bytes(_NONCE_BYTES)
         request = change_request.CODEC.encode(ChangeRequest(state.domain, position.hash, change, expires, nonce))
         signed = change_request.sign_request(request, operator_id, self._identity.key)
         approved = change_request.APPROVED_REQUEST_CODEC.encode(ApprovedRequest(request, (signed,)))
-        await self._coordinator.install(
-            sign_install_token_request(await self._request_token(approved), operator_id, self._identity.key), ()
+        await self._coordinator.install_domain_token(
+            sign_request_to_install_token(await self._request_token(approved), operator_id, self._identity.key), ()
         )
 
     async def _request_token(self, approved: bytes) -> bytes:
@@ -57,7 +57,7 @@ class MachineOperator:
             if module.connection is None:
                 continue
             try:
-                response = await module.control(Propose(approved))
+                response = await module.send_admin_request(Propose(approved))
             except (PeerUnavailable, Refusal) as error:
                 failure = error
                 continue

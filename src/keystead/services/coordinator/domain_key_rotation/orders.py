@@ -9,19 +9,22 @@ from msgspec.structs import replace
 from keystead.core.domain_key_rotation.repository import RotationRepository, TotalDomainKeyUsage
 from keystead.core.domain_key_rotation.rotation import Rotation, RotationCause, RotationEvent, RotationStage
 from keystead.core.protocols import coordination
-from keystead.core.protocols.module_session.rewrapping import decode_usage_response, encode_usage_request
+from keystead.core.protocols.module_session.rewrapping import (
+    decode_domain_key_usage_response,
+    encode_domain_key_usage_request,
+)
 from keystead.errors import KeysteadError, RotationDenied, WrongDomain
 from keystead.identifiers import DomainKeyId, ModuleId, OperatorId
 from keystead.services.coordinator.domain_key_rotation.rewrapping import Rewrapper
 from keystead.services.coordinator.domain_key_rotation.rotator import Rotator
 from keystead.services.coordinator.installation.ledger import DomainTokenChain
-from keystead.transport.modules.frame_client import FrameClient
+from keystead.transport.modules.frame_client import ModuleBatchClient
 from keystead.transport.modules.module_client import ModuleClient
 
-USAGE_POLL_INTERVAL_SECONDS: Final = 5.0
+KEY_USAGE_POLL_INTERVAL_SECONDS: Final = 5.0
 
 
-class RotationHandler:
+class RotationCommandHandler:
     """Executes operators' commands and status requests for domain key rotations. Used on the event loop."""
 
     def __init__(
@@ -30,7 +33,7 @@ class RotationHandler:
         rotator: Rotator,
         rewrapping: Rewrapper,
         rotations: RotationRepository,
-        frame_client: FrameClient,
+        frame_client: ModuleBatchClient,
     ) -> None:
         self._ledger = ledger
         self._rotator = rotator
@@ -57,7 +60,7 @@ class RotationHandler:
         """Return the status of the latest rotation; raises RepositoryError."""
         rotation = await self._rotations.get_latest()
         state, _ = self._ledger.installed
-        counts = await self._rotations.get_usage()
+        counts = await self._rotations.get_usage_by_domain_key()
         listed = [DomainKeyId(entry.id) for entry in state.domain_keys]
         usages = [(key, counts.get(key, TotalDomainKeyUsage())) for key in listed]
         pace = self._rewrapper.pace
@@ -83,26 +86,28 @@ class RotationHandler:
             ),
         )
 
-    async def collect_usage(self) -> None:
+    async def poll_domain_key_usage(self) -> None:
         """Collect the domain key usage of all modules until cancelled."""
         while True:
             for module in self._frame_client.modules:
                 try:
-                    await self._collect_module_usage(module)
+                    await self._collect_key_usage_from_module(module)
                 except (KeysteadError, TimeoutError):
                     continue  # nothing is lost: modules report running totals since their start
-            await asyncio.sleep(USAGE_POLL_INTERVAL_SECONDS)
+            await asyncio.sleep(KEY_USAGE_POLL_INTERVAL_SECONDS)
 
-    async def _collect_module_usage(self, module: ModuleClient) -> None:
+    async def _collect_key_usage_from_module(self, module: ModuleClient) -> None:
         greeting = module.greeting
-        response = decode_usage_response(await self._frame_client.exchange_with(module, encode_usage_request()))
+        response = decode_domain_key_usage_response(
+            await self._frame_client.send_to_module(module, encode_domain_key_usage_request())
+        )
         if greeting is not None:
             await self._rotations.record_usage(ModuleId(greeting.module), greeting.incarnation, response.usages)
 
     def _verify_rotation_command(self, request: coordination.RotationCommandRequest) -> coordination.RotationCommand:
         state, _ = self._ledger.newest
-        operator = state.require_approver_or_submitter(OperatorId(request.operator), "the signer of the order")
-        order = coordination.verify_rotation_command(request, operator.public)
+        operator = state.require_permission_for_domain_changes(OperatorId(request.operator), "the signer of the order")
+        order = coordination.verify_rotation_command(request, operator.public_key)
         if order.domain != state.domain:
             raise WrongDomain("the rotation command is for another domain")
         return order

@@ -13,20 +13,20 @@ from typing import Final
 from keystead.core.domain_key_rotation import repository
 from keystead.core.ports import Clock
 from keystead.core.protocols.module_session.rewrapping import (
-    RewrappedKey,
+    KeyRewrapResult,
     decode_rewrap_response,
     encode_rewrap_request,
 )
 from keystead.errors import ConflictError, FormatError
 from keystead.identifiers import DomainKeyId, KeyId
-from keystead.transport.modules.frame_client import FrameClient
+from keystead.transport.modules.frame_client import ModuleBatchClient
 
 _RATE_WINDOW_SECONDS: Final = 1.0
 KEYS_PER_BATCH_WHILE_BUSY: Final = 32
 """Keys per message to a module while customers use the modules. Delays their requests by 1 to 2 ms at most."""
 KEYS_PER_BATCH_WHILE_IDLE: Final = 128
 """Keys per message to a module while the modules are idle. Delays the next customer's request by a few ms, once."""
-IDLE_THRESHOLD_SECONDS: Final = 1.0
+SECONDS_UNTIL_MODULES_COUNT_AS_IDLE: Final = 1.0
 """Modules count as idle after this long without a customer's request."""
 KEYS_PER_LISTING: Final = 1024
 """Keys to list at once, because each listing has a fixed cost."""
@@ -43,7 +43,7 @@ The delay applies to idle modules too, because they may share the host's CPUs wi
 """
 _MAX_REPORTED_KEYS: Final = 8
 """Maximum number of rejected keys to name in the status."""
-_BUSY_WINDOW_SECONDS: Final = 0.1
+_THROTTLE_AFTER_CUSTOMER_REQUEST_SECONDS: Final = 0.1
 """Modules count as busy for this long after a customer's request."""
 
 
@@ -65,7 +65,7 @@ class RewrapRateLimiter:
         self._discard_old_counts()
         return sum(count for _, count in self._recent)
 
-    def count_rewrapped(self, count: int) -> None:
+    def record_rewrapped_keys(self, count: int) -> None:
         """Record that ``count`` more keys were rewrapped, for the rate and the number of remaining keys."""
         self.remaining_keys = max(0, self.remaining_keys - count)
         self._recent.append((self._clock.monotonic(), count))
@@ -89,14 +89,16 @@ class RewrapRateLimiter:
 
 def choose_batch_size(idle_seconds: float) -> int:
     """Return how many keys to send to a module in one message, given the time since the last customer request."""
-    return KEYS_PER_BATCH_WHILE_IDLE if idle_seconds >= IDLE_THRESHOLD_SECONDS else KEYS_PER_BATCH_WHILE_BUSY
+    return (
+        KEYS_PER_BATCH_WHILE_IDLE if idle_seconds >= SECONDS_UNTIL_MODULES_COUNT_AS_IDLE else KEYS_PER_BATCH_WHILE_BUSY
+    )
 
 
 class KeyPaginator:
     """Lists the keys to rewrap on demand, page by page. Used on the event loop."""
 
     def __init__(
-        self, reader: repository.RemainingKeysReader, domain_key: DomainKeyId, may_continue: Callable[[], bool]
+        self, reader: repository.KeysToRewrapReader, domain_key: DomainKeyId, may_continue: Callable[[], bool]
     ) -> None:
         """``may_continue`` returns whether the pass may continue."""
         self._reader = reader
@@ -142,7 +144,7 @@ class RewrappedRecordWriter:
         """Queue a page; waits while the queue is full."""
         await self._queue.put(rewrapped)
 
-    async def end(self) -> None:
+    async def signal_end_of_input(self) -> None:
         """Signal that this rewrapping pass has no more pages."""
         await self._queue.put(None)
 
@@ -158,7 +160,7 @@ class RewrappedRecordWriter:
             batch, may_continue = await self._next_batch()
             begun = self._clock.monotonic()
             stored = await self._write(batch)
-            self._pace.count_rewrapped(stored.replaced)
+            self._pace.record_rewrapped_keys(stored.replaced)
             if may_continue and stored.others_wait:
                 await asyncio.sleep(self._clock.monotonic() - begun)
 
@@ -194,9 +196,9 @@ class Rewrapper:
 
     def __init__(
         self,
-        reader: repository.RemainingKeysReader,
+        reader: repository.KeysToRewrapReader,
         writer: repository.RewrapWriter,
-        frame_client: FrameClient,
+        frame_client: ModuleBatchClient,
         clock: Clock,
         pace: RewrapRateLimiter,
     ) -> None:
@@ -243,7 +245,7 @@ class Rewrapper:
                 async with asyncio.TaskGroup() as tasks:
                     tasks.create_task(storage.run())
                     await self._rewrap_all(KeyPaginator(self._reader, domain_key, may_continue), storage)
-                    await storage.end()
+                    await storage.signal_end_of_input()
             except BaseExceptionGroup as group:
                 raise _find_first_error(group) from None  # the others were cancelled, or failed for the same reason
             finally:
@@ -267,7 +269,7 @@ class Rewrapper:
             if len(outcomes) != len(page):
                 raise FormatError("the module returned a wrong number of records")
             rewrapped = [
-                _build_outcome(record, outcome)
+                _build_rewrap_outcome(record, outcome)
                 for record, outcome in zip(page, outcomes, strict=True)
                 if not outcome.refusal_number
             ]
@@ -281,18 +283,18 @@ class Rewrapper:
 
     async def _rewrap(
         self, page: Sequence[repository.KeyToRewrap], module_slots: asyncio.Semaphore
-    ) -> tuple[RewrappedKey, ...]:
+    ) -> tuple[KeyRewrapResult, ...]:
         """Have a module rewrap a page of keys, and delay the next page while customers are using the modules."""
         content = encode_rewrap_request(tuple([record.resting for record in page]))
         await module_slots.acquire()
         delay = 0.0
         try:
             begun = self._clock.monotonic()
-            response = decode_rewrap_response(await self._frame_client.exchange(content))
+            response = decode_rewrap_response(await self._frame_client.send_to_any_module(content))
             now = self._clock.monotonic()
             if response.customer_request_count:
                 self._last_busy_at = now
-            if self._seconds_since(since=self._last_busy_at) < _BUSY_WINDOW_SECONDS:
+            if self._seconds_since(since=self._last_busy_at) < _THROTTLE_AFTER_CUSTOMER_REQUEST_SECONDS:
                 delay = (now - begun) * _BUSY_DELAY_MULTIPLIER
         finally:
             asyncio.get_running_loop().call_later(delay, module_slots.release)
@@ -307,7 +309,7 @@ def _find_first_error(group: BaseExceptionGroup[BaseException]) -> BaseException
     return error
 
 
-def _build_outcome(listed: repository.KeyToRewrap, outcome: RewrappedKey) -> repository.RewrapOutcome:
+def _build_rewrap_outcome(listed: repository.KeyToRewrap, outcome: KeyRewrapResult) -> repository.RewrapOutcome:
     if outcome.change is not None and outcome.change.key_id != listed.key_id:
         raise FormatError("the module returned the record of another key")
     return repository.RewrapOutcome(listed, outcome.change, outcome.left_behind)

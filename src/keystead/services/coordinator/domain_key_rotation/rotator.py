@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from keystead.core import metrics
 from keystead.core.domain.change_request import AddDomainKey, DomainChange, RetireDomainKey
 from keystead.core.domain.state import DomainKeyStatus, DomainState
-from keystead.core.domain_key_rotation.repository import RemainingKeyCounts, RemainingKeysReader, RotationRepository
+from keystead.core.domain_key_rotation.repository import KeysToRewrapReader, RemainingKeyCounts, RotationRepository
 from keystead.core.domain_key_rotation.rotation import (
     Rotation,
     RotationCause,
@@ -23,15 +23,15 @@ from keystead.core.domain_key_rotation.rotation import (
     find_newly_retired_domain_keys,
     list_reasons_to_keep_old_keys,
 )
-from keystead.core.keys.repository import DomainKeyWriteFence
+from keystead.core.keys.repository import DomainKeyWriteControl
 from keystead.core.metrics import Sample
 from keystead.core.ports import Clock
 from keystead.errors import ConflictError, DropDenied, KeysteadError, QuorumNotMet, RotationDenied
 from keystead.identifiers import DomainKeyId
-from keystead.services.coordinator.domain_key_rotation.machine_operator import MachineOperator
+from keystead.services.coordinator.domain_key_rotation.machine_operator import AutomaticChangeSubmitter
 from keystead.services.coordinator.domain_key_rotation.rewrapping import Rewrapper
 from keystead.services.coordinator.installation.coordinator import Coordinator, EventLogger
-from keystead.services.coordinator.installation.ledger import LedgerEntry
+from keystead.services.coordinator.installation.ledger import DomainTokenInstallation
 
 POLL_INTERVAL_SECONDS: Final = 1.0
 """Polling detects changes that nothing signals, such as elapsed time and the number of remaining keys."""
@@ -41,8 +41,8 @@ class RotationRepositories(msgspec.Struct, frozen=True, kw_only=True):
     """The repositories that a rotation uses."""
 
     rotations: RotationRepository
-    remaining_keys: RemainingKeysReader
-    fence: DomainKeyWriteFence
+    remaining_keys: KeysToRewrapReader
+    fence: DomainKeyWriteControl
 
 
 class RotationPolicy(msgspec.Struct, frozen=True, kw_only=True):
@@ -69,7 +69,7 @@ class Rotator:
         coordinator: Coordinator,
         repositories: RotationRepositories,
         rewrapper: Rewrapper,
-        operator: MachineOperator,
+        operator: AutomaticChangeSubmitter,
         clock: Clock,
         report: EventLogger,
         policy: RotationPolicy,
@@ -105,9 +105,9 @@ class Rotator:
     def collect_samples(self) -> Iterator[Sample]:
         """Yield the metrics of the domain keys and their rotation."""
         is_open = self.rotation is not None and self.rotation.is_unfinished
-        yield metrics.ROTATION_IN_PROGRESS_GAUGE.sample(is_open)
+        yield metrics.ROTATION_IN_PROGRESS_METRIC.sample(is_open)
         yield metrics.ROTATION_STUCK_METRIC.sample(is_open and bool(self.blocker))
-        yield metrics.ROTATION_REMAINING_KEYS_GAUGE.sample(self.remaining.live if is_open else 0)
+        yield metrics.KEYS_LEFT_TO_REWRAP_METRIC.sample(self.remaining.live if is_open else 0)
         state, _ = self._coordinator.ledger.installed
         for standing in DomainKeyStatus:
             count = sum(entry.status is standing for entry in state.domain_keys)
@@ -115,7 +115,7 @@ class Rotator:
 
     async def run(self) -> None:
         """Advance the rotation until cancelled. Errors are reported, and the step is retried."""
-        self._coordinator.watch(self._wake.set)
+        self._coordinator.add_domain_change_listener(self._wake.set)
         while True:
             self._wake.clear()
             self._reason = ""
@@ -186,22 +186,22 @@ class Rotator:
     async def _list_reasons_to_keep_old_keys(self, rotation: Rotation) -> tuple[str, ...]:
         state, _ = self._coordinator.ledger.installed
         live = 0 if await self._rewrapper.is_complete(rotation.old) else max(1, self._rewrapper.pace.remaining_keys)
-        backups = await self._rotations.list_backup_domain_keys(rotation.last_rewrap)
+        backups = await self._rotations.list_domain_keys_needed_by_backups(rotation.last_rewrap)
         behind = await self._rotations.list_lagging_replicas()
         return list_reasons_to_keep_old_keys(rotation, state, live, backups, self._clock.now(), behind)
 
-    async def check_installation(self, entry: LedgerEntry) -> None:
+    async def check_installation(self, entry: DomainTokenInstallation) -> None:
         """Check that installing an approved domain token would not make any key records unreadable.
 
         Raises DropDenied if the token retires a domain key that is still needed, or drops one too early.
         """
         before, after = entry.predecessor, entry.successor.state
         if gone := find_dropped_domain_keys(before, after):
-            await self._check_domain_keys_can_be_dropped(gone)
+            await self._require_safe_to_drop_domain_keys(gone)
         if retired := find_newly_retired_domain_keys(before, after):
-            await self._check_retirement(tuple(retired), before)
+            await self._require_safe_to_retire_domain_keys(tuple(retired), before)
 
-    async def _check_domain_keys_can_be_dropped(self, gone: frozenset[DomainKeyId]) -> None:
+    async def _require_safe_to_drop_domain_keys(self, gone: frozenset[DomainKeyId]) -> None:
         rotation = await self._rotations.get_latest()
         if rotation is None or not rotation.is_unfinished or not gone <= set(rotation.old):
             raise DropDenied(
@@ -210,7 +210,7 @@ class Rotator:
         if reasons := await self._list_reasons_to_keep_old_keys(rotation):
             raise DropDenied("; ".join(reasons))
 
-    async def _check_retirement(self, retired: tuple[DomainKeyId, ...], before: DomainState) -> None:
+    async def _require_safe_to_retire_domain_keys(self, retired: tuple[DomainKeyId, ...], before: DomainState) -> None:
         if not await self._rewrapper.is_complete(retired):
             raise DropDenied("keys still depend on the domain key that would be retired: wait until all are rewrapped")
         if (wait := await self._compute_retirement_wait_ms(before)) > 0:
@@ -264,7 +264,7 @@ class Rotator:
         if not state.domain_keys:
             return False
         age = self._clock.now() - await self._rotations.get_domain_key_added_time(state.newest_key_id)
-        usage = (await self._rotations.get_usage()).get(state.newest_key_id)
+        usage = (await self._rotations.get_usage_by_domain_key()).get(state.newest_key_id)
         cause = self._policy.limits.get_reason_to_rotate(age, 0 if usage is None else usage.operations)
         if cause is None:
             return False

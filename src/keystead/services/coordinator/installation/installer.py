@@ -25,7 +25,7 @@ PING_INTERVAL_SECONDS: Final = 3.0
 CALL_TIMEOUT_SECONDS: Final = 5.0
 
 
-class Installer:
+class DomainTokenInstaller:
     """Keeps the module at one address up to date. Only ``run`` changes the fields."""
 
     def __init__(
@@ -59,7 +59,7 @@ class Installer:
 
     async def run(self) -> None:
         """Send the security module every new version of the domain's state (domain token), until cancelled."""
-        self._coordinator.watch(self._wake.set)
+        self._coordinator.add_domain_change_listener(self._wake.set)
         try:
             while True:
                 await self._run_once()
@@ -67,7 +67,7 @@ class Installer:
                 self.next_retry_at = self._clock.now() + round(delay * 1000)
                 await asyncio.sleep(delay)
         finally:
-            self._coordinator.unwatch(self._wake.set)
+            self._coordinator.remove_domain_change_listener(self._wake.set)
 
     def on_response(self, connection: ModuleConnection, content: bytearray) -> None:
         """Raise FormatError: this connection sends only control messages, so no encrypted frame may arrive."""
@@ -116,12 +116,14 @@ class Installer:
         ledger = self._coordinator.ledger
         if self.position is not None:
             if not ledger.contains_version(self.position):
-                await self._coordinator.resume()  # another coordinator may have installed it
+                await self._coordinator.resume_token_installation()  # another coordinator may have installed it
             if not ledger.contains_version(self.position):
                 await self._recover_installed_token(connection, self.position)
             await self._coordinator.record_installation(greeting.module, self.position)
-            if ledger.lacks_promised_token(greeting):
-                await self._coordinator.install_promised_token(await self._fetch_promised_token(connection))
+            if ledger.is_missing_token_held_by_module(greeting):
+                await self._coordinator.install_token_recovered_from_module(
+                    await self._fetch_latest_token_from_module(connection)
+                )
         delivery = ledger.choose_next_message(greeting.module, self.position, greeting.promised)
         if delivery is not None:
             await self._deliver(connection, greeting, delivery)
@@ -146,11 +148,13 @@ class Installer:
         does not directly follow the newest token that the coordinator knows.
         """
         with suppress(Refusal):
-            await self._coordinator.install_promised_token(await self._fetch_promised_token(connection))
+            await self._coordinator.install_token_recovered_from_module(
+                await self._fetch_latest_token_from_module(connection)
+            )
         if not self._coordinator.ledger.contains_version(position):
             raise WrongPredecessor("the module has installed a token that this coordinator does not know")
 
-    async def _fetch_promised_token(self, connection: ModuleConnection) -> bytes:
+    async def _fetch_latest_token_from_module(self, connection: ModuleConnection) -> bytes:
         """Return the newest domain token that the security module has committed to, whether installed yet or not."""
         async with asyncio.timeout(CALL_TIMEOUT_SECONDS):
             response = await connection.call(messages.ReadPromised())
@@ -162,23 +166,23 @@ class Installer:
                 response = await connection.call(delivery)
         except Refusal:
             if isinstance(delivery, messages.ImportRandomKey) and self.position is not None:
-                self._coordinator.reject_new_member_keys(self.position, delivery.sealed)
+                self._coordinator.discard_keys_rejected_by_new_member(self.position, delivery.sealed)
             raise
         if isinstance(response, messages.InstallPromiseResponse):
-            await self._coordinator.record_install_promise(greeting.module, response.promise)
+            await self._coordinator.record_promise_to_install_token(greeting.module, response.promise)
         elif isinstance(response, messages.AbandonConfirmationResponse):
-            await self._coordinator.record_abandon_confirmation(greeting.module, response.release)
+            await self._coordinator.record_consent_to_abandon_token(greeting.module, response.release)
         elif isinstance(response, messages.InstallationResponse):
             self.position = DomainVersionReference(response.version, response.token_hash)
             self._coordinator.record_install_confirmation(greeting.module, self.position, response.statement)
             if isinstance(delivery, messages.ImportRandomKey):
-                await self._coordinator.record_new_member_ready(greeting.module, self.position)
+                await self._coordinator.mark_new_member_as_ready(greeting.module, self.position)
         elif (
             isinstance(response, messages.ExportedTokenKeyResponse)
             and isinstance(delivery, messages.ExportRandomKey)
             and self.position is not None
         ):
-            self._coordinator.save_new_member_keys(self.position, delivery.statement, response.sealed)
+            self._coordinator.hold_domain_keys_for_new_member(self.position, delivery.statement, response.sealed)
         else:
             raise FormatError("the module sent an unexpected answer")
 
@@ -190,20 +194,20 @@ class Installer:
         self.trouble = trouble
 
 
-class InstallerPool:
+class DomainTokenInstallerPool:
     """One installer for each module. Used on the event loop."""
 
-    def __init__(self, make: Callable[[str], Installer], tasks: asyncio.TaskGroup) -> None:
+    def __init__(self, make: Callable[[str], DomainTokenInstaller], tasks: asyncio.TaskGroup) -> None:
         """``make`` creates the installer for an address."""
         self._make = make
         self._tasks = tasks
-        self._running: dict[str, tuple[Installer, asyncio.Task[None]]] = {}
+        self._running: dict[str, tuple[DomainTokenInstaller, asyncio.Task[None]]] = {}
 
-    def __iter__(self) -> Iterator[Installer]:
+    def __iter__(self) -> Iterator[DomainTokenInstaller]:
         """Iterate over the current installers."""
         return iter([installer for installer, _ in self._running.values()])
 
-    def set_addresses(self, addresses: Sequence[str]) -> None:
+    def set_module_addresses(self, addresses: Sequence[str]) -> None:
         """Start a domain token installer for each new security module address, and stop those of removed addresses."""
         for address in self._running.keys() - set(addresses):
             _, task = self._running.pop(address)
@@ -215,4 +219,4 @@ class InstallerPool:
 
     def stop(self) -> None:
         """Stop sending domain tokens to all security modules."""
-        self.set_addresses(())
+        self.set_module_addresses(())

@@ -8,10 +8,10 @@ import msgspec
 from keystead.core.domain import release
 from keystead.core.domain.domain_token import list_recipients
 from keystead.core.domain.genesis import verify_genesis
-from keystead.core.domain.installation import DomainVersionReference, InstallationEvent, InstallationStage
-from keystead.core.domain.promise import get_members_that_must_promise_install, verify_install_promise
+from keystead.core.domain.installation import DomainVersionReference, TokenInstallationEvent, TokenInstallationStage
+from keystead.core.domain.promise import get_members_needed_to_install_token, verify_promise_to_install_domain_token
 from keystead.core.domain.state import DomainState
-from keystead.core.domain.succession import VerifiedNextToken, verify_next_token
+from keystead.core.domain.succession import VerifiedDomainToken, verify_next_domain_token
 from keystead.core.domain.token_difference import encode_token_delta
 from keystead.core.protocols.module_session import messages
 from keystead.errors import NotPinned, PromiseBroken, PromiseMissing, StateMismatch
@@ -27,12 +27,12 @@ Delivery: TypeAlias = (
 )
 
 
-class LedgerEntry(msgspec.Struct, kw_only=True):
+class DomainTokenInstallation(msgspec.Struct, kw_only=True):
     """An accepted token, and the progress of its installation."""
 
     predecessor: DomainState
-    successor: VerifiedNextToken
-    stage: InstallationStage = InstallationStage.ACCEPTED
+    successor: VerifiedDomainToken
+    stage: TokenInstallationStage = TokenInstallationStage.ACCEPTED
     promises: dict[ModuleId, bytes] = msgspec.field(default_factory=dict)
     installed: set[ModuleId] = msgspec.field(default_factory=set)
     abandonment: bytes = b""
@@ -55,9 +55,9 @@ class LedgerEntry(msgspec.Struct, kw_only=True):
         return DomainVersionReference(self.successor.state.version, self.successor.hash)
 
     @property
-    def members_that_must_promise_install(self) -> frozenset[ModuleId]:
+    def members_that_must_promise_to_install(self) -> frozenset[ModuleId]:
         """The security modules that must commit to this domain token before any module may install it."""
-        return get_members_that_must_promise_install(self.predecessor, self.successor)
+        return get_members_needed_to_install_token(self.predecessor, self.successor)
 
     @property
     def members_that_must_install(self) -> frozenset[ModuleId]:
@@ -65,12 +65,12 @@ class LedgerEntry(msgspec.Struct, kw_only=True):
         return self.successor.state.active_member_ids
 
     @property
-    def new_member(self) -> ModuleId | None:
+    def next_member_needing_domain_keys(self) -> ModuleId | None:
         """The next new member that needs the domain keys from an existing member, if any."""
-        return min(self._members_without_keys, default=None)
+        return min(self._members_without_domain_keys, default=None)
 
     @property
-    def _members_without_keys(self) -> frozenset[ModuleId]:
+    def _members_without_domain_keys(self) -> frozenset[ModuleId]:
         """The new members that still need the domain keys."""
         state = self.successor.state
         recipient_ids = {member.id for member in list_recipients(state, self.successor.request.change)}
@@ -79,23 +79,23 @@ class LedgerEntry(msgspec.Struct, kw_only=True):
     @property
     def installed_by_all(self) -> bool:
         """Whether every active security module has installed this domain token and has the domain keys."""
-        return self.members_that_must_install <= self.installed and not self._members_without_keys
+        return self.members_that_must_install <= self.installed and not self._members_without_domain_keys
 
     @property
     def pending_members(self) -> frozenset[ModuleId]:
         """The security modules that must respond before the installation of this domain token can continue."""
-        if self.stage is InstallationStage.ACCEPTED:
-            return self.members_that_must_promise_install - self.promises.keys()
-        if self.stage is InstallationStage.ABANDONING:
+        if self.stage is TokenInstallationStage.ACCEPTED:
+            return self.members_that_must_promise_to_install - self.promises.keys()
+        if self.stage is TokenInstallationStage.ABANDONING:
             requested = release.verify_abandonment_request(
                 self.predecessor, self.successor.body.predecessor, self.abandonment, None
             )
             return (
-                release.get_members_that_must_confirm_abandon(self.predecessor, self.successor)
+                release.get_members_needed_to_abandon_token(self.predecessor, self.successor)
                 - self.releases.keys()
                 - frozenset(requested.lost)
             )
-        return (self.members_that_must_install - self.installed) | self._members_without_keys
+        return (self.members_that_must_install - self.installed) | self._members_without_domain_keys
 
     @property
     def added_keys(self) -> tuple[DomainKeyId, ...]:
@@ -108,21 +108,21 @@ class LedgerEntry(msgspec.Struct, kw_only=True):
         """This domain token as it is sent to modules: a delta from the previous version, or in full for version 1."""
         return encode_token_delta(self.successor) if self.predecessor.version else self.successor.encoded
 
-    def check_install_promise(self, member: ModuleId, promise: bytes) -> None:
+    def verify_promise_to_install_token(self, member: ModuleId, promise: bytes) -> None:
         """Verify a member's promise to install this token; raises FormatError, SignatureError, PromiseMissing."""
         body, successor = self.successor.body, self.successor.hash
-        if verify_install_promise(self.predecessor, body.predecessor, successor, promise) != member:
+        if verify_promise_to_install_domain_token(self.predecessor, body.predecessor, successor, promise) != member:
             raise PromiseMissing("a member sent the promise of another member")
 
     @property
-    def has_all_install_promises(self) -> bool:
+    def have_all_members_promised_to_install(self) -> bool:
         """Whether all required members have promised to install the token, so that a module could have installed it."""
-        return self.members_that_must_promise_install <= self.promises.keys()
+        return self.members_that_must_promise_to_install <= self.promises.keys()
 
     @property
-    def abandonment_proof(self) -> release.AbandonmentProof:
+    def proof_that_token_was_abandoned(self) -> release.ProofOfAbandonedDomainToken:
         """The evidence so far that operators cancelled this domain token: their request and the modules' consents."""
-        return release.AbandonmentProof(
+        return release.ProofOfAbandonedDomainToken(
             self.successor.encoded, self.abandonment, tuple(self.releases[member] for member in sorted(self.releases))
         )
 
@@ -130,58 +130,65 @@ class LedgerEntry(msgspec.Struct, kw_only=True):
     def is_abandoned(self) -> bool:
         """Whether the collected signatures prove that no module has installed this domain token or ever will."""
         try:
-            release.require_abandoned(self.predecessor, self.successor.body.predecessor, self.abandonment_proof)
+            release.verify_domain_token_was_abandoned(
+                self.predecessor, self.successor.body.predecessor, self.proof_that_token_was_abandoned
+            )
         except PromiseBroken:
             return False
         return True
 
-    def check_abandon_confirmation(self, member: ModuleId, encoded: bytes) -> None:
+    def verify_consent_to_abandon_token(self, member: ModuleId, encoded: bytes) -> None:
         """Verify a module's confirmation that it will not install the abandoned token.
 
         The confirmation must be for the current abandonment request. Raises FormatError, SignatureError, StateMismatch.
         """
-        releaser = release.get_modules_that_could_install(self.predecessor, self.successor).get(member)
+        releaser = release.get_members_before_or_after_change(self.predecessor, self.successor).get(member)
         if releaser is None:
             raise StateMismatch("the release is from a module that could not install the token")
         requested = release.verify_abandonment_request(
             self.predecessor, self.successor.body.predecessor, self.abandonment, None
         )
-        release.verify_abandon_confirmation(
+        release.verify_consent_to_abandon_domain_token(
             self.predecessor, self.successor.body.predecessor, requested, releaser, encoded
         )
 
-    def detect_stage_completion(self) -> InstallationEvent | None:
+    def detect_stage_completion(self) -> TokenInstallationEvent | None:
         """Return the event that moves this token's installation to its next stage; None if it must wait for modules."""
-        if self.stage is InstallationStage.SPREADING and self.installed_by_all:
-            return InstallationEvent.INSTALLED_BY_ALL
-        if self.stage is InstallationStage.ACCEPTED and self.has_all_install_promises:
-            return InstallationEvent.PROMISED_BY_ALL
-        if self.stage is InstallationStage.ABANDONING and self.installed and self.has_all_install_promises:
-            return InstallationEvent.FOUND_INSTALLED
+        if self.stage is TokenInstallationStage.SPREADING and self.installed_by_all:
+            return TokenInstallationEvent.INSTALLED_BY_ALL
+        if self.stage is TokenInstallationStage.ACCEPTED and self.have_all_members_promised_to_install:
+            return TokenInstallationEvent.PROMISED_BY_ALL
+        if (
+            self.stage is TokenInstallationStage.ABANDONING
+            and self.installed
+            and self.have_all_members_promised_to_install
+        ):
+            return TokenInstallationEvent.FOUND_INSTALLED
         return None
 
     def choose_next_message(
-        self, member: ModuleId, abandonment_proof: release.AbandonmentProof | None
+        self, member: ModuleId, abandonment_proof: release.ProofOfAbandonedDomainToken | None
     ) -> Delivery | None:
         """Return the next message for a security module that is one domain version behind this token.
 
         Returns None if the module must wait for other modules.
         """
-        if self.stage is not InstallationStage.INSTALLED and member not in release.get_modules_that_could_install(
-            self.predecessor, self.successor
+        if (
+            self.stage is not TokenInstallationStage.INSTALLED
+            and member not in release.get_members_before_or_after_change(self.predecessor, self.successor)
         ):
             return None  # not a member, so it only gets tokens that can no longer be abandoned
-        if self.stage is InstallationStage.ABANDONING and member not in self.releases:
+        if self.stage is TokenInstallationStage.ABANDONING and member not in self.releases:
             return messages.ReleaseSuccessor(self.abandonment)
-        if self.stage in {InstallationStage.SPREADING, InstallationStage.INSTALLED}:
-            promises = tuple(self.promises[member] for member in sorted(self.members_that_must_promise_install))
+        if self.stage in {TokenInstallationStage.SPREADING, TokenInstallationStage.INSTALLED}:
+            promises = tuple(self.promises[member] for member in sorted(self.members_that_must_promise_to_install))
             return messages.Ingest(self.wire_encoding, promises, self.statement)
-        if member in self.members_that_must_promise_install - self.promises.keys():
+        if member in self.members_that_must_promise_to_install - self.promises.keys():
             # Even if the member has agreed to abandon the token, because another module may have installed it.
             return messages.PromiseSuccessor(self.wire_encoding, abandonment_proof)
         return None
 
-    def choose_message_after_install(self, member: ModuleId) -> Delivery | None:
+    def choose_follow_up_message_for_module(self, member: ModuleId) -> Delivery | None:
         """Return the next message for a module that already has this domain token; None if it needs none.
 
         The coordinator may still need a signed statement from the module, or its help in getting the domain keys to a
@@ -190,14 +197,14 @@ class LedgerEntry(msgspec.Struct, kw_only=True):
         if self.abandonment and not self.statement:
             # Ingest returns the member's statement of installation, which modules that gave up the token need.
             return messages.Ingest(self.successor.encoded, ())
-        if member in self.members_that_must_promise_install - self.promises.keys():
+        if member in self.members_that_must_promise_to_install - self.promises.keys():
             # A ledger restored from a backup may lack a promise that the member has made.
             return messages.PromiseSuccessor(self.successor.encoded)
         return self._choose_key_transfer_message(member)
 
     def _choose_key_transfer_message(self, member: ModuleId) -> Delivery | None:
         """Return the next message for this module in passing the domain keys to a module that joins the domain."""
-        newcomer = self.new_member
+        newcomer = self.next_member_needing_domain_keys
         if newcomer is None:
             return None
         if member != newcomer:
@@ -223,8 +230,8 @@ class DomainTokenChain:
         self._initial = verify_genesis(genesis)
         if self._initial.domain != pin:
             raise NotPinned("the domain's founding document (genesis) does not match the configured domain id")
-        self.entries: list[LedgerEntry] = []
-        self.abandonment_proofs: dict[bytes, release.AbandonmentProof] = {}
+        self.entries: list[DomainTokenInstallation] = []
+        self.abandonment_proofs: dict[bytes, release.ProofOfAbandonedDomainToken] = {}
         """Proofs of abandonment by token hash."""
 
     @property
@@ -238,37 +245,43 @@ class DomainTokenChain:
     def installed(self) -> tuple[DomainState, DomainVersionReference]:
         """The domain state in the newest token that all members have installed, and that token's version and hash."""
         for entry in reversed(self.entries):
-            if entry.stage is InstallationStage.INSTALLED:
+            if entry.stage is TokenInstallationStage.INSTALLED:
                 return entry.successor.state, entry.position
         return self._initial, DomainVersionReference(0, self._initial.domain)
 
     @property
-    def in_flight(self) -> LedgerEntry | None:
+    def installation_in_progress(self) -> DomainTokenInstallation | None:
         """The newest domain token and its progress, if some security modules have yet to install it; else None."""
-        return self.entries[-1] if self.entries and self.entries[-1].stage is not InstallationStage.INSTALLED else None
+        return (
+            self.entries[-1]
+            if self.entries and self.entries[-1].stage is not TokenInstallationStage.INSTALLED
+            else None
+        )
 
-    def verify(self, token: bytes, now: int | None) -> LedgerEntry:
+    def verify(self, token: bytes, now: int | None) -> DomainTokenInstallation:
         """Verify that a domain token is a valid next version of the domain.
 
         Returns an object that tracks the token's installation, but does not add it to the chain. Raises the same errors
-        as ``verify_next_token``.
+        as ``verify_next_domain_token``.
         """
         state, position = self.newest
-        return LedgerEntry(predecessor=state, successor=verify_next_token(state, position.hash, token, now))
+        return DomainTokenInstallation(
+            predecessor=state, successor=verify_next_domain_token(state, position.hash, token, now)
+        )
 
-    def append(self, entry: LedgerEntry) -> None:
+    def append(self, entry: DomainTokenInstallation) -> None:
         """Add a domain token to this in-memory chain. The caller must first have saved it in the database."""
         self.entries.append(entry)
 
-    def mark_abandoned(self) -> None:
+    def remove_abandoned_token(self) -> None:
         """Remove the newest domain token from memory, because operators have cancelled its installation.
 
         Call this after the database has recorded the cancellation.
         """
         entry = self.entries.pop()
-        self.abandonment_proofs[entry.position.hash] = entry.abandonment_proof
+        self.abandonment_proofs[entry.position.hash] = entry.proof_that_token_was_abandoned
 
-    def get_entry(self, version: int) -> LedgerEntry | None:
+    def get_entry(self, version: int) -> DomainTokenInstallation | None:
         """Return the domain token with this version number and its installation progress; None if there is none."""
         return self.entries[version - 1] if 0 < version <= len(self.entries) else None
 
@@ -290,7 +303,11 @@ class DomainTokenChain:
         following = self.get_entry(position.version + 1)
         if following is not None:
             return following.choose_next_message(member, self.abandonment_proofs.get(promised or b""))
-        return None if self.in_flight is None else self.in_flight.choose_message_after_install(member)
+        return (
+            None
+            if self.installation_in_progress is None
+            else self.installation_in_progress.choose_follow_up_message_for_module(member)
+        )
 
     def contains_version(self, position: DomainVersionReference) -> bool:
         """Whether the chain contains this version with this hash."""
@@ -299,7 +316,7 @@ class DomainTokenChain:
         entry = self.get_entry(position.version)
         return entry is not None and entry.position == position
 
-    def lacks_promised_token(self, greeting: messages.Greeting) -> bool:
+    def is_missing_token_held_by_module(self, greeting: messages.Greeting) -> bool:
         """Whether a module has promised to install a next domain token that this chain does not contain.
 
         False while a token is being installed. No other token can be installed before the promised one is installed or
@@ -307,16 +324,20 @@ class DomainTokenChain:
         """
         newest = self.newest[1]
         follows = (greeting.version, greeting.token_hash) == (newest.version, newest.hash)
-        return follows and greeting.promised not in {None, *self.abandonment_proofs} and self.in_flight is None
+        return (
+            follows
+            and greeting.promised not in {None, *self.abandonment_proofs}
+            and self.installation_in_progress is None
+        )
 
     def list_members(self) -> Iterable[ModuleId]:
         """Return the sorted IDs of the domain's modules, including any that a change in progress adds or removes."""
         state, _ = self.newest
-        before = self.entries[-1].predecessor.members_by_id if self.in_flight is not None else {}
+        before = self.entries[-1].predecessor.members_by_id if self.installation_in_progress is not None else {}
         return sorted(before.keys() | state.members_by_id.keys())
 
 
-class DomainTokenChainView:
+class InstalledDomainView:
     """Read-only access to the coordinator's chain of domain tokens."""
 
     def __init__(self, ledger: DomainTokenChain) -> None:

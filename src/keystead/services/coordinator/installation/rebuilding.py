@@ -8,37 +8,37 @@ from collections.abc import Iterable, Mapping
 from typing import Protocol
 
 from keystead.core.domain.domain_token import hash_token
-from keystead.core.domain.installation import InstallationStage, TokenRepository
-from keystead.core.keys.repository import DomainKeyWriteFence
+from keystead.core.domain.installation import TokenInstallationStage, TokenRepository
+from keystead.core.keys.repository import DomainKeyWriteControl
 from keystead.core.ports import Clock
 from keystead.errors import PromiseMissing, Refusal
 from keystead.identifiers import ModuleId
-from keystead.services.coordinator.installation.coordinator import EventLogger, build_recovered_submission
-from keystead.services.coordinator.installation.ledger import DomainTokenChain, LedgerEntry
+from keystead.services.coordinator.installation.coordinator import EventLogger, build_record_for_recovered_token
+from keystead.services.coordinator.installation.ledger import DomainTokenChain, DomainTokenInstallation
 
 
-class PublishedDocuments(Protocol):
+class DomainTokenFileReader(Protocol):
     """The published documents of the domain, unverified."""
 
     @property
-    def installing_token(self) -> bytes | None:
+    def pending_domain_token(self) -> bytes | None:
         """The domain token that a coordinator most recently began to install on the security modules, or None.
 
         Its installation may since have been completed or cancelled.
         """
 
-    def token(self, version: int) -> bytes | None:
+    def read_domain_token(self, version: int) -> bytes | None:
         """Return the domain token for this version of the domain; None if that version has not been installed."""
 
-    def promises(self, version: int, members: Iterable[ModuleId]) -> Mapping[ModuleId, bytes]:
+    def read_promises_to_install(self, version: int, members: Iterable[ModuleId]) -> Mapping[ModuleId, bytes]:
         """Return the stored messages in which the given modules committed to installing this domain version."""
 
 
 async def rebuild_repository(
     ledger: DomainTokenChain,
-    documents: PublishedDocuments,
+    documents: DomainTokenFileReader,
     repository: TokenRepository,
-    fence: DomainKeyWriteFence,
+    fence: DomainKeyWriteControl,
     clock: Clock,
     report: EventLogger,
 ) -> None:
@@ -48,28 +48,30 @@ async def rebuild_repository(
     configured domain, and cannot be used afterwards. Invalid documents are reported and ignored. Raises
     RepositoryUnavailable.
     """
-    accepted = await repository.list_accepted()
-    known = {hash_token(token.token) for token in (*accepted, *await repository.list_abandoned())}
-    installed = sum(token.stage is InstallationStage.INSTALLED for token in accepted)
-    begun = documents.installing_token
-    if documents.token(installed + 1) is None and (begun is None or hash_token(begun) in known):
+    accepted = await repository.list_accepted_domain_tokens()
+    known = {hash_token(token.token) for token in (*accepted, *await repository.list_abandoned_domain_tokens())}
+    installed = sum(token.stage is TokenInstallationStage.INSTALLED for token in accepted)
+    begun = documents.pending_domain_token
+    if documents.read_domain_token(installed + 1) is None and (begun is None or hash_token(begun) in known):
         return
     writer, version = _RepositoryWriter(repository, fence, clock), 1
     try:
-        while (token := documents.token(version)) is not None:
+        while (token := documents.read_domain_token(version)) is not None:
             entry = ledger.verify(token, None)
             if version > installed:
                 rival = next(
                     (hash_token(token.token) for token in accepted[version - 1 : version]), entry.position.hash
                 )
-                await writer.store_installed(
-                    entry, documents.promises(version, entry.members_that_must_promise_install), rival
+                await writer.save_token_as_installed(
+                    entry,
+                    documents.read_promises_to_install(version, entry.members_that_must_promise_to_install),
+                    rival,
                 )
                 report("installation_found", version=version)
             ledger.append(entry)
             version += 1
         if begun is not None and hash_token(begun) not in known | {ledger.newest[1].hash}:
-            await writer.store_accepted(ledger.verify(begun, None))
+            await writer.save_token_as_accepted(ledger.verify(begun, None))
     except Refusal as refusal:
         report("documents_refused", version=version, reason=str(refusal))
 
@@ -77,29 +79,31 @@ async def rebuild_repository(
 class _RepositoryWriter:
     """Writes verified tokens to the repository, in the same steps as an installation."""
 
-    def __init__(self, repository: TokenRepository, fence: DomainKeyWriteFence, clock: Clock) -> None:
+    def __init__(self, repository: TokenRepository, fence: DomainKeyWriteControl, clock: Clock) -> None:
         self._repository = repository
         self._fence = fence
         self._clock = clock
 
-    async def store_accepted(self, entry: LedgerEntry) -> None:
+    async def save_token_as_accepted(self, entry: DomainTokenInstallation) -> None:
         """Save a domain token in the database, marked as accepted by the coordinator but not yet installed."""
-        await self._repository.save_submission(build_recovered_submission(entry, self._clock.now()))
+        await self._repository.save_submitted_domain_token(build_record_for_recovered_token(entry, self._clock.now()))
 
-    async def store_installed(self, entry: LedgerEntry, promises: Mapping[ModuleId, bytes], rival: bytes) -> None:
+    async def save_token_as_installed(
+        self, entry: DomainTokenInstallation, promises: Mapping[ModuleId, bytes], rival: bytes
+    ) -> None:
         """Store a domain token as installed, replacing any other accepted token of that version.
 
         Raises PromiseMissing unless all required members have signed a promise to install it.
         """
         for member, promise in promises.items():
-            entry.check_install_promise(member, promise)
-        if entry.members_that_must_promise_install - promises.keys():
+            entry.verify_promise_to_install_token(member, promise)
+        if entry.members_that_must_promise_to_install - promises.keys():
             raise PromiseMissing("some required members have not signed a promise to install the domain token")
         if rival != entry.position.hash:
             await self._repository.mark_abandoned(rival)
-        await self.store_accepted(entry)
+        await self.save_token_as_accepted(entry)
         for member, promise in promises.items():
-            await self._repository.save_install_promise(entry.position.hash, member, promise)
+            await self._repository.save_promise_to_install_token(entry.position.hash, member, promise)
         for key in entry.added_keys:
             await self._fence.allow_writes(key, self._clock.now())
-        await self._repository.set_stage(entry.position.hash, InstallationStage.INSTALLED)
+        await self._repository.set_token_installation_stage(entry.position.hash, TokenInstallationStage.INSTALLED)

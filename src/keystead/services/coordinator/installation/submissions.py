@@ -8,14 +8,14 @@ import msgspec
 from keystead.core.domain import domain_token
 from keystead.core.domain.installation import (
     DomainVersionReference,
-    InstallationStage,
     SubmissionDecision,
-    decide_submission,
+    TokenInstallationStage,
+    decide_whether_to_accept_domain_token,
 )
-from keystead.core.protocols.coordination import InstallTokenRequest, verify_install_token_request
+from keystead.core.protocols.coordination import InstallDomainTokenRequest, verify_request_to_install_token
 from keystead.errors import InstallationDenied, Refusal
 from keystead.identifiers import OperatorId
-from keystead.services.coordinator.installation.ledger import DomainTokenChain, LedgerEntry
+from keystead.services.coordinator.installation.ledger import DomainTokenChain, DomainTokenInstallation
 
 _DENIAL_REASONS: Final = {
     SubmissionDecision.NOT_GREATER: "its version is not newer than the installed one",
@@ -25,16 +25,16 @@ _DENIAL_REASONS: Final = {
 }
 
 
-class EvaluatedSubmission(msgspec.Struct, frozen=True):
+class DecisionOnSubmittedToken(msgspec.Struct, frozen=True):
     """A token from an authorized submitter, and the decision about it."""
 
     position: DomainVersionReference
     predecessor: bytes
     """Hash of the previous token."""
     decision: SubmissionDecision
-    outcome: LedgerEntry | Refusal | None
+    outcome: DomainTokenInstallation | Refusal | None
     """The verified token's new entry in the chain, the reason for its rejection, or None if it is already known."""
-    superseded: LedgerEntry | None = None
+    superseded: DomainTokenInstallation | None = None
     """The pending token that counts as installed once the submitted one is accepted; None if there is none.
 
     That is the case if the submitted token is its successor, and every member that remains in the domain has installed
@@ -43,21 +43,21 @@ class EvaluatedSubmission(msgspec.Struct, frozen=True):
 
 
 def evaluate_submission(
-    ledger: DomainTokenChain, request: InstallTokenRequest, reported: Collection[DomainVersionReference], now: int
-) -> EvaluatedSubmission:
+    ledger: DomainTokenChain, request: InstallDomainTokenRequest, reported: Collection[DomainVersionReference], now: int
+) -> DecisionOnSubmittedToken:
     """Decide whether to accept a submitted token.
 
     ``reported`` has the versions and hashes of the tokens that modules report as installed. Raises UnknownOperator,
     NotPermitted, SignatureError, FormatError.
     """
     state, _ = ledger.newest
-    submitter = state.require_approver_or_submitter(OperatorId(request.submitter), "the submitter")
-    verify_install_token_request(request, submitter.public)
+    submitter = state.require_permission_for_domain_changes(OperatorId(request.submitter), "the submitter")
+    verify_request_to_install_token(request, submitter.public_key)
     body = domain_token.BODY_CODEC.decode(domain_token.CODEC.decode(request.token).body)
     position = DomainVersionReference(body.state.version, domain_token.hash_token(request.token))
-    superseded = _find_superseded_entry(ledger, body)
+    superseded = _find_superseded_domain_token(ledger, body)
     decision = _decide_submission(ledger, position, body.predecessor, superseded, reported)
-    outcome: LedgerEntry | Refusal | None = None
+    outcome: DomainTokenInstallation | Refusal | None = None
     if decision is SubmissionDecision.ACCEPTED:
         try:
             outcome = ledger.verify(request.token, now)
@@ -65,7 +65,7 @@ def evaluate_submission(
             decision, outcome = SubmissionDecision.INVALID, refusal
     elif decision is not SubmissionDecision.ALREADY_ACCEPTED:
         outcome = build_denial_error(decision)
-    return EvaluatedSubmission(position, body.predecessor, decision, outcome, superseded)
+    return DecisionOnSubmittedToken(position, body.predecessor, decision, outcome, superseded)
 
 
 def build_denial_error(decision: SubmissionDecision) -> InstallationDenied:
@@ -73,9 +73,11 @@ def build_denial_error(decision: SubmissionDecision) -> InstallationDenied:
     return InstallationDenied(f"the token is not installed: {_DENIAL_REASONS[decision]}")
 
 
-def _find_superseded_entry(ledger: DomainTokenChain, body: domain_token.TokenBody) -> LedgerEntry | None:
-    entry = ledger.in_flight
-    if entry is None or entry.stage is not InstallationStage.SPREADING or body.predecessor != entry.position.hash:
+def _find_superseded_domain_token(
+    ledger: DomainTokenChain, body: domain_token.TokenBody
+) -> DomainTokenInstallation | None:
+    entry = ledger.installation_in_progress
+    if entry is None or entry.stage is not TokenInstallationStage.SPREADING or body.predecessor != entry.position.hash:
         return None
     return entry if entry.members_that_must_install & body.state.active_member_ids <= entry.installed else None
 
@@ -84,13 +86,13 @@ def _decide_submission(
     ledger: DomainTokenChain,
     position: DomainVersionReference,
     predecessor: bytes,
-    superseded: LedgerEntry | None,
+    superseded: DomainTokenInstallation | None,
     reported: Collection[DomainVersionReference],
 ) -> SubmissionDecision:
     if position.hash in ledger.abandonment_proofs:
         return SubmissionDecision.ABANDONED
     if superseded is not None:
-        return decide_submission(position, predecessor, superseded.position, None, reported)
+        return decide_whether_to_accept_domain_token(position, predecessor, superseded.position, None, reported)
     _, installed = ledger.installed
-    in_flight = None if ledger.in_flight is None else ledger.in_flight.position
-    return decide_submission(position, predecessor, installed, in_flight, reported)
+    in_flight = None if ledger.installation_in_progress is None else ledger.installation_in_progress.position
+    return decide_whether_to_accept_domain_token(position, predecessor, installed, in_flight, reported)

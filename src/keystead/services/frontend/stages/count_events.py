@@ -14,7 +14,7 @@ from keystead.core.ports import Clock
 from keystead.core.protocols.aws_json import extension
 from keystead.core.protocols.aws_json.rendering import encode_response_body
 from keystead.core.protocols.event_counts import (
-    COUNT_AUTHORIZATION_CODEC,
+    AUTHORIZED_QUERY_CODEC,
     TIME_SLOT_DURATION_MS,
     AuditTrailCounts,
     CountQuery,
@@ -24,12 +24,12 @@ from keystead.core.protocols.signed import get_active_member_keys
 from keystead.errors import Refusal
 from keystead.key_requests.admission import AdmittedRequest
 from keystead.key_requests.execution import ExecutedRequest
-from keystead.services.frontend.stages.lookup_events import DomainStateSource, describe_completeness
+from keystead.services.frontend.stages.lookup_events import DomainStateSource, describe_gaps_in_audit_results
 from keystead.transport.clients.event_reader_client import EventReaderClient
 from keystead.transport.replies import ensure_task
 
 _MS_PER_SECOND: Final = 1_000
-_RANKING_SIZE: Final = 10
+_MAX_ENTRIES_PER_TOP_LIST: Final = 10
 _permit_decoder: Final = msgspec.json.Decoder(EventAuthorizationResponse)
 
 
@@ -55,11 +55,15 @@ class CountEventsStage:
             return executed
         await ensure_task()
         permit = _permit_decoder.decode(outcome.body).permit
-        query = COUNT_AUTHORIZATION_CODEC.decode(permit).query
-        found = select_one_result_per_module(self._check_counts(await self._readers.fetch_counts(permit), query))
+        query = AUTHORIZED_QUERY_CODEC.decode(permit).query
+        found = select_one_result_per_module(
+            self._iter_valid_event_counts(await self._readers.fetch_counts(permit), query)
+        )
         return ExecutedRequest(replace(outcome, body=encode_response_body(self._build_response(found, query))))
 
-    def _check_counts(self, responses: Sequence[AuditTrailCounts], query: CountQuery) -> Iterator[ValidatedEventCounts]:
+    def _iter_valid_event_counts(
+        self, responses: Sequence[AuditTrailCounts], query: CountQuery
+    ) -> Iterator[ValidatedEventCounts]:
         """Validate the event counts from each security module's audit trail, and yield the valid ones.
 
         Invalid counts are logged and skipped.
@@ -75,7 +79,9 @@ class CountEventsStage:
         self, found: Sequence[ValidatedEventCounts], query: CountQuery
     ) -> extension.CountEventsResponse:
         counts = [checked.counts for checked in found]
-        completeness = describe_completeness(found, self._domain.state, query.time_slots.stop * TIME_SLOT_DURATION_MS)
+        completeness = describe_gaps_in_audit_results(
+            found, self._domain.state, query.time_slots.stop * TIME_SLOT_DURATION_MS
+        )
         keys_since = max((module.keys_since for module in counts), default=0)
         return extension.CountEventsResponse(
             periods=[
@@ -97,5 +103,5 @@ class CountEventsStage:
 
 
 def _merge_rankings(rankings: Iterable[Ranking]) -> list[extension.NamedCount]:
-    ranked = rank_names_by_event_count(chain.from_iterable(rankings), _RANKING_SIZE)
+    ranked = rank_names_by_event_count(chain.from_iterable(rankings), _MAX_ENTRIES_PER_TOP_LIST)
     return [extension.NamedCount(name=name, count=count) for name, count in ranked]

@@ -29,7 +29,7 @@ class DescribeDomainStage:
     def __init__(
         self,
         domain: DomainStateSource,
-        progress: domain_description.DomainProgressReader,
+        progress: domain_description.DomainStatusReader,
         modules: Callable[[], Awaitable[Collection[ModuleId]]],
         hosts: Callable[[], Mapping[str, HostClockReport | None]],
         clock: Clock,
@@ -82,15 +82,15 @@ class DescribeDomainStage:
         if rotation is None:
             return None
         if rotation.stage is RotationStage.RESEALING and not rotation.paused:
-            rotation, rate = await self._measure_rate(rotation)
+            rotation, rate = await self._measure_key_rotation_speed(rotation)
         backlog = (
-            await self._progress.read_backlog(rotation)
+            await self._progress.read_rotation_backlog(rotation)
             if rotation.is_unfinished
             else domain_description.RotationBacklog()
         )
         return domain_description.describe_rotation(rotation, self._domain.state, backlog, rate, self._clock.now())
 
-    async def _measure_rate(self, before: Rotation) -> tuple[Rotation, int | None]:
+    async def _measure_key_rotation_speed(self, before: Rotation) -> tuple[Rotation, int | None]:
         """Wait a second, then return the domain key rotation's new state and its rate in keys per second.
 
         The rate is None if the rotation has moved on to another stage.

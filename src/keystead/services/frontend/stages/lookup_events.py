@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from keystead.core.audit.accounts import list_visible_keys
 from keystead.core.audit.event_pages import (
-    ModuleAuditQueryResult,
+    QueryResultForModule,
     VerifiedEvents,
     find_modules_with_unconfirmed_events,
     pop_newest_entries,
@@ -104,7 +104,7 @@ class LookupEventsStage:
         self, found: Sequence[VerifiedEvents], page: EventPageRequest, latest: int
     ) -> extension.LookupEventsResponse:
         query, entries = page.query, pop_newest_entries(found, page.limit)
-        completeness = describe_completeness(found, self._domain.state, query.end)
+        completeness = describe_gaps_in_audit_results(found, self._domain.state, query.end)
         next_token = None
         if any(trail.entries or trail.has_more for trail in found):
             latest = entries[-1].time if entries else latest
@@ -118,7 +118,7 @@ class LookupEventsStage:
         )
 
 
-class EventCompleteness(NamedTuple):
+class GapsInAuditResults(NamedTuple):
     """The fields of a response that say which events may be missing."""
 
     since: float | None
@@ -126,9 +126,9 @@ class EventCompleteness(NamedTuple):
     modules_away: list[extension.ModuleAway]
 
 
-def describe_completeness(
-    found: Sequence[ModuleAuditQueryResult], domain: DomainState, end_ms: int
-) -> EventCompleteness:
+def describe_gaps_in_audit_results(
+    found: Sequence[QueryResultForModule], domain: DomainState, end_ms: int
+) -> GapsInAuditResults:
     """Return the period for which these results are complete, and the modules whose events may be missing.
 
     ``end_ms`` is the end of the period that the query asks for.
@@ -136,7 +136,7 @@ def describe_completeness(
     missing = find_modules_with_unconfirmed_events(found, get_active_member_keys(domain))
     completion_times = [trail.until for trail in found if trail.module not in missing and trail.until]
     since = max((trail.since for trail in found), default=0)
-    return EventCompleteness(
+    return GapsInAuditResults(
         since / _MS_PER_SECOND if since else None,
         min([*completion_times, end_ms]) / _MS_PER_SECOND if completion_times else None,
         [

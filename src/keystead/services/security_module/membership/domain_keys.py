@@ -8,8 +8,8 @@ from keystead.core.ports import Buffer, Randomness
 from keystead.core.tokens.envelope import Envelope, SealedContentType, encode_header
 from keystead.errors import NoDomain, RetiredKey, SealError
 from keystead.identifiers import DomainKeyId
-from keystead.primitives.opening import open_key
-from keystead.primitives.sealing import NONCE_BYTES, Key, LongTermKey, prepare_key, seal
+from keystead.primitives.opening import decrypt_secret
+from keystead.primitives.sealing import NONCE_BYTES, Key, LongTermKey, prepare_key_for_derivation, seal
 from keystead.primitives.secret import Secret, wipe
 
 
@@ -50,7 +50,7 @@ class DomainKeys:
         """Discard the cached cipher state of the domain keys. Called after each message that the module receives."""
         self._prepared.clear()
 
-    def get_prepared_key(self, domain_key: DomainKeyId) -> Key:
+    def get_key_for_derivation(self, domain_key: DomainKeyId) -> Key:
         """Return a domain key, ready for use by the cipher. It is cached until the current message has been handled.
 
         Raises RetiredKey if it is retired, SealError if the module does not hold it.
@@ -60,17 +60,19 @@ class DomainKeys:
             key = self._keys.get(domain_key)
             if key is None:
                 raise self._build_missing_key_error(domain_key)
-            prepared = self._prepared[domain_key] = prepare_key(key.view) if isinstance(key, Secret) else key
+            prepared = self._prepared[domain_key] = (
+                prepare_key_for_derivation(key.view) if isinstance(key, Secret) else key
+            )
         self.operation_counts[domain_key] += 1
         return prepared
 
     def seal(self, sealed_class: SealedContentType, content: Buffer, binding: bytes) -> tuple[DomainKeyId, bytes]:
         """Return the newest domain key's id, and the content sealed under it; raises NoDomain."""
         newest = self.newest
-        nonce = self._randomness.token(NONCE_BYTES)
+        nonce = self._randomness.generate_bytes(NONCE_BYTES)
         # The label and associated data stop the repository (T6) from passing one sealed object off as another (M9).
         aad = encode_header(sealed_class, newest) + binding
-        sealed = seal(self.get_prepared_key(newest), sealed_class.label, nonce, content, aad)
+        sealed = seal(self.get_key_for_derivation(newest), sealed_class.label, nonce, content, aad)
         return newest, Envelope(sealed_class, newest, nonce, sealed).encode()
 
     def seal_and_wipe(self, sealed_class: SealedContentType, content: bytearray, binding: bytes) -> bytes:
@@ -83,11 +85,11 @@ class DomainKeys:
         finally:
             wipe(content)
 
-    def open(self, sealed_class: SealedContentType, encoded: bytes, binding: bytes) -> Secret:
+    def decrypt_sealed_object(self, sealed_class: SealedContentType, encoded: bytes, binding: bytes) -> Secret:
         """Return the content of a sealed object; raises FormatError, SealError, RetiredKey."""
         envelope = Envelope.decode(encoded, sealed_class)
-        key = self.get_prepared_key(envelope.domain_key)
-        return open_key(key, sealed_class.label, envelope.nonce, envelope.sealed, envelope.build_aad(binding))
+        key = self.get_key_for_derivation(envelope.domain_key)
+        return decrypt_secret(key, sealed_class.label, envelope.nonce, envelope.sealed, envelope.build_aad(binding))
 
     def _build_missing_key_error(self, domain_key: DomainKeyId) -> SealError:
         if domain_key not in self.refusal_counts:

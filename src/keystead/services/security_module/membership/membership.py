@@ -24,10 +24,10 @@ import msgspec
 
 from keystead import errors
 from keystead.core.domain import domain_token, genesis, holders, promise, release, succession
-from keystead.core.domain.promise import get_members_that_must_promise_install
-from keystead.core.domain.release import AbandonmentProof
+from keystead.core.domain.promise import get_members_needed_to_install_token
+from keystead.core.domain.release import ProofOfAbandonedDomainToken
 from keystead.core.domain.state import DomainState, MemberRole
-from keystead.core.domain.succession import VerifiedNextToken
+from keystead.core.domain.succession import VerifiedDomainToken
 from keystead.core.domain.token_difference import rebuild_token
 from keystead.core.ports import Randomness
 from keystead.identifiers import DomainId, DomainKeyId
@@ -36,12 +36,12 @@ from keystead.primitives.hpke import RecipientKey
 from keystead.primitives.sealing import LongTermKey
 from keystead.services.security_module.membership import tokens
 from keystead.services.security_module.membership.promises import (
-    get_promised_token_hash,
-    make_abandon_confirmation,
-    make_install_promise,
+    get_hash_of_pending_domain_token,
+    make_consent_to_abandon_domain_token,
+    make_promise_to_install_domain_token,
     make_sealing_key_proposal,
+    require_domain_token_not_abandoned,
     require_no_conflicting_promise,
-    require_token_not_abandoned,
     select_sealing_key,
 )
 from keystead.services.security_module.state.store import DomainKeyRetirement, MembershipRecord, StateStore
@@ -82,13 +82,13 @@ class Membership:
         return self._require_domain()[1]
 
     @property
-    def promised_token_hash(self) -> bytes | None:
+    def pending_domain_token_hash(self) -> bytes | None:
         """Hash of the domain token that this module has promised to install next; None if there is none."""
         record = self._state_store.record
-        return None if record is None else get_promised_token_hash(record)
+        return None if record is None else get_hash_of_pending_domain_token(record)
 
     @property
-    def promised_token(self) -> bytes:
+    def pending_or_current_domain_token(self) -> bytes:
         """The domain token that this module has committed to installing next; if there is none, the current one.
 
         Raises NoDomain if the module has not joined a domain, and PromiseMissing if it has neither token.
@@ -113,7 +113,7 @@ class Membership:
             ) from refusal
         self._install(current)
 
-    def sign_genesis(self, encoded: bytes) -> bytes:
+    def sign_genesis_document(self, encoded: bytes) -> bytes:
         """Sign the document that creates a domain, after checking that every operator has signed it.
 
         Raises:
@@ -124,14 +124,14 @@ class Membership:
         """
         if not self.has_no_domain:
             raise errors.WrongDomain("the module already belongs to a domain")
-        document = genesis.CODEC.decode(encoded)
+        document = genesis.GENESIS_DOCUMENT_CODEC.decode(encoded)
         self._require_pinned_domain(genesis.compute_domain_id(document.body))
         state = genesis.verify_operator_signatures(document.body, document.operators)
         self._require_listed_as_member(state)
         identity = self._state_store.identity
         return genesis.sign_as_member(document.body, identity.id, identity.signing).signature
 
-    def adopt_genesis(self, encoded: bytes) -> tokens.InstalledDomain:
+    def install_genesis_document(self, encoded: bytes) -> tokens.InstalledDomain:
         """Install the fully signed document that creates a domain as version 0, and return the installed domain.
 
         A module that joins an existing domain also installs version 0 first, and then each later version in order. It
@@ -158,30 +158,34 @@ class Membership:
         """
         record, current = self._require_domain()
         self._require_listed_as_member(current.state)
-        self._send_token_to_device(record)
+        self._send_domain_token_to_hsm_service(record)
         return tokens.issue_token(
             current.state, current.hash, approved, current.keys, self._state_store.identity, self._randomness, now
         )
 
-    def promise_to_install(self, token: bytes, abandonment_proof: AbandonmentProof | None, now: int) -> bytes:
+    def promise_to_install_domain_token(
+        self, token: bytes, abandonment_proof: ProofOfAbandonedDomainToken | None, now: int
+    ) -> bytes:
         """Return this module's signed promise to install this domain token next, and no other.
 
         The promise is on disk before it is returned. Errors of ``make_promise_to_install_domain_token`` pass through.
         """
         record, current = self._require_domain()
         token = rebuild_token(current.state, current.hash, token)
-        updated, signed = make_install_promise(self._state_store, record, current, token, abandonment_proof, now)
+        updated, signed = make_promise_to_install_domain_token(
+            self._state_store, record, current, token, abandonment_proof, now
+        )
         self._save_if_changed(updated)
         return signed
 
-    def confirm_token_abandonment(self, approved: bytes, now: int) -> bytes:
+    def consent_to_abandon_domain_token(self, approved: bytes, now: int) -> bytes:
         """Return a signed confirmation that this module will not install a domain token that a quorum has abandoned.
 
         The specification calls this confirmation a *release*. It is on disk before it is returned. Errors of
         ``make_consent_to_abandon_domain_token`` pass through.
         """
         record, current = self._require_domain()
-        updated, signed = make_abandon_confirmation(self._state_store, record, current, approved, now)
+        updated, signed = make_consent_to_abandon_domain_token(self._state_store, record, current, approved, now)
         self._save_if_changed(updated)
         return signed
 
@@ -213,18 +217,18 @@ class Membership:
         token = rebuild_token(current.state, current.hash, token)
         if domain_token.hash_token(token) == current.hash:
             return current
-        successor = succession.verify_next_token(current.state, current.hash, token, None)
+        successor = succession.verify_next_domain_token(current.state, current.hash, token, None)
         # Stops the coordinator (T5) from forking the domain by installing another token than the promised one (M14).
-        if self._state_store.identity.id in get_members_that_must_promise_install(current.state, successor):
+        if self._state_store.identity.id in get_members_needed_to_install_token(current.state, successor):
             require_no_conflicting_promise(record, successor)
-        require_token_not_abandoned(record, current, successor, statement)
+        require_domain_token_not_abandoned(record, current, successor, statement)
         updated = MembershipRecord(
             record.genesis,
             current.state,
             current.hash,
             token,
             promises,
-            _update_retirement_times(record, successor.state, now),
+            _record_when_domain_keys_were_retired(record, successor.state, now),
             record.offers,
         )
         key = select_sealing_key(self._state_store, successor)
@@ -235,7 +239,7 @@ class Membership:
             self._state_store.replace_sealing_key(key, updated)
         return self._install(installed)
 
-    def export_token_key(self, statement: bytes) -> bytes:
+    def share_domain_keys_with_new_member(self, statement: bytes) -> bytes:
         """Return the secret that decrypts the domain keys, encrypted to the public key of a new member.
 
         ``statement`` is the new member's signed confirmation that it has installed the same domain token as this
@@ -247,11 +251,11 @@ class Membership:
         member = release.verify_install_confirmation(current.state, current.hash, statement)
         body = domain_token.BODY_CODEC.decode(domain_token.CODEC.decode(record.token).body)
         identity = self._state_store.identity
-        self._send_token_to_device(record)
+        self._send_domain_token_to_hsm_service(record)
         with tokens.decrypt_member_secrets(body, identity.id, identity.sealing, record.imported_random_key) as package:
             return tokens.encrypt_secrets_for_new_member(current, member, package, identity)
 
-    def import_token_key(self, imported_random_key: bytes) -> tokens.InstalledDomain:
+    def receive_domain_keys_from_member(self, imported_random_key: bytes) -> tokens.InstalledDomain:
         """Decrypt the domain keys with the secret that another member sent, and return the domain's state and keys.
 
         Raises NotAMember if this module is not a member. Errors from ``open_domain_keys`` propagate. After an error,
@@ -266,11 +270,11 @@ class Membership:
         self._state_store.save(updated)
         return self._install(installed)
 
-    def sign_installation_statement(self) -> bytes:
+    def confirm_installed_domain_token(self) -> bytes:
         """Return a signed statement that this module has installed the current token."""
         current, identity = self.installed_domain, self._state_store.identity
         return release.INSTALL_CONFIRMATION_CODEC.encode(
-            release.sign_install_confirmation(current.state.domain, current.hash, identity.id, identity.signing)
+            release.confirm_domain_token_is_installed(current.state.domain, current.hash, identity.id, identity.signing)
         )
 
     def attest_sealing_key_destruction(self) -> bytes:
@@ -294,7 +298,9 @@ class Membership:
         ):
             self._state_store.replace_sealing_key(RecipientKey.generate(self._randomness), record)
         self._state_store.require_old_root_secrets_erased()
-        return holders.CODEC.encode(holders.sign_destruction_attestation(state.domain, state.version, identity.signing))
+        return holders.KEY_DESTRUCTION_ATTESTATION_CODEC.encode(
+            holders.sign_destruction_attestation(state.domain, state.version, identity.signing)
+        )
 
     def _verify_record(self, record: MembershipRecord, key: RecipientKey | None) -> tokens.InstalledDomain:
         """Verify the domain token in the module's membership record, and return the domain that it describes.
@@ -307,14 +313,16 @@ class Membership:
         # Rejects a stored record that combines this genesis with the chain of another domain.
         if record.predecessor.domain != first.domain:
             raise errors.WrongDomain("the module's state file contains data from two different domains")
-        successor = succession.verify_next_token(record.predecessor, record.predecessor_hash, record.token, None)
-        promise.require_install_promises(record.predecessor, record.predecessor_hash, successor, record.promises)
+        successor = succession.verify_next_domain_token(record.predecessor, record.predecessor_hash, record.token, None)
+        promise.require_promises_to_install_domain_token(
+            record.predecessor, record.predecessor_hash, successor, record.promises
+        )
         return tokens.InstalledDomain(
             successor.state, successor.hash, self._open_domain_keys(successor, key, record.imported_random_key)
         )
 
     def _open_domain_keys(
-        self, successor: VerifiedNextToken, key: RecipientKey | None, imported_random_key: bytes
+        self, successor: VerifiedDomainToken, key: RecipientKey | None, imported_random_key: bytes
     ) -> Mapping[DomainKeyId, LongTermKey]:
         identity = self._state_store.identity
         recipients = domain_token.list_recipients(successor.state, successor.request.change)
@@ -322,7 +330,7 @@ class Membership:
             return {}
         return tokens.open_domain_keys(successor, identity.id, key, imported_random_key, identity.device)
 
-    def _send_token_to_device(self, record: MembershipRecord) -> None:
+    def _send_domain_token_to_hsm_service(self, record: MembershipRecord) -> None:
         """Tell the module's HSM service which modules are in the domain, by sending it the current domain token.
 
         The service wraps keys only for these modules.
@@ -361,6 +369,8 @@ class Membership:
             raise errors.NotAMember("the domain does not list the module with its current keys")
 
 
-def _update_retirement_times(record: MembershipRecord, state: DomainState, now: int) -> tuple[DomainKeyRetirement, ...]:
+def _record_when_domain_keys_were_retired(
+    record: MembershipRecord, state: DomainState, now: int
+) -> tuple[DomainKeyRetirement, ...]:
     earlier = {retirement.key: retirement.since for retirement in record.retired}
     return tuple(DomainKeyRetirement(key, earlier.get(key, now)) for key in sorted(state.retired_key_ids))

@@ -15,12 +15,16 @@ import msgspec
 
 from keystead.core.domain import domain_token, promise, release, succession
 from keystead.core.domain.change_request import DropDomainKey
-from keystead.core.domain.offer import CODEC as OFFERS
+from keystead.core.domain.offer import PROPOSED_SEALING_KEY_CODEC as OFFERS
 from keystead.core.domain.offer import sign_proposed_sealing_key
-from keystead.core.domain.promise import get_members_that_must_promise_install
-from keystead.core.domain.release import AbandonConfirmation, AbandonmentProof, require_abandoned
+from keystead.core.domain.promise import get_members_needed_to_install_token
+from keystead.core.domain.release import (
+    ConsentToAbandonDomainToken,
+    ProofOfAbandonedDomainToken,
+    verify_domain_token_was_abandoned,
+)
 from keystead.core.domain.state import MemberRole
-from keystead.core.domain.succession import VerifiedNextToken
+from keystead.core.domain.succession import VerifiedDomainToken
 from keystead.core.ports import Randomness
 from keystead.errors import Abandoned, NotAMember, OfferMissing, PromiseBroken, TooEarly
 from keystead.primitives.hpke import RecipientKey
@@ -30,12 +34,12 @@ from keystead.services.security_module.state.store import MembershipRecord, Stat
 _replace = msgspec.structs.replace
 
 
-def make_install_promise(
+def make_promise_to_install_domain_token(
     state_store: StateStore,
     record: MembershipRecord,
     current: InstalledDomain,
     token: bytes,
-    abandonment_proof: AbandonmentProof | None,
+    abandonment_proof: ProofOfAbandonedDomainToken | None,
     now: int,
 ) -> tuple[MembershipRecord, bytes]:
     """Sign a promise to install this domain token and no other.
@@ -52,30 +56,32 @@ def make_install_promise(
     """
     token_hash = domain_token.hash_token(token)
     if token_hash == current.hash:
-        return record, _find_own_install_promise(state_store, record)
-    if get_promised_token_hash(record) == token_hash:
+        return record, _find_promise_signed_by_this_module(state_store, record)
+    if get_hash_of_pending_domain_token(record) == token_hash:
         return record, record.promised
     # Stops the coordinator (T5) from reviving a token that a quorum has abandoned.
-    _reject_if_abandoned(record, token_hash)
-    record = _clear_abandoned_promise(record, current, abandonment_proof)
-    successor = succession.verify_next_token(current.state, current.hash, token, now)
+    _reject_abandoned_domain_token(record, token_hash)
+    record = _withdraw_promise_for_abandoned_token(record, current, abandonment_proof)
+    successor = succession.verify_next_domain_token(current.state, current.hash, token, now)
     identity = state_store.identity
-    if identity.id not in get_members_that_must_promise_install(current.state, successor):
+    if identity.id not in get_members_needed_to_install_token(current.state, successor):
         raise NotAMember("the token does not need this module's promise")
-    _require_retirement_period_elapsed(record, current, successor, now)
+    _enforce_delay_before_dropping_domain_key(record, current, successor, now)
     # Stops a faulty proposer from blocking the domain forever with a token that this module could not install.
-    _require_domain_keys_decryptable(state_store, successor)
-    signed = promise.sign_install_promise(current.state.domain, current.hash, token_hash, identity.id, identity.signing)
-    encoded = promise.CODEC.encode(signed)
+    _check_module_can_decrypt_domain_keys(state_store, successor)
+    signed = promise.sign_promise_to_install_domain_token(
+        current.state.domain, current.hash, token_hash, identity.id, identity.signing
+    )
+    encoded = promise.PROMISE_TO_INSTALL_CODEC.encode(signed)
     return _replace(record, promised=encoded, promised_token=token), encoded
 
 
-def get_promised_token_hash(record: MembershipRecord) -> bytes | None:
+def get_hash_of_pending_domain_token(record: MembershipRecord) -> bytes | None:
     """Return the hash of the token that the module has promised to install; None if there is none."""
-    return promise.CODEC.decode(record.promised).successor if record.promised else None
+    return promise.PROMISE_TO_INSTALL_CODEC.decode(record.promised).successor if record.promised else None
 
 
-def make_abandon_confirmation(
+def make_consent_to_abandon_domain_token(
     state_store: StateStore, record: MembershipRecord, current: InstalledDomain, approved: bytes, now: int
 ) -> tuple[MembershipRecord, bytes]:
     """Sign a confirmation that this module will not install a domain token that a quorum has cancelled.
@@ -86,13 +92,13 @@ def make_abandon_confirmation(
     for encoded in record.releases:
         if release.CODEC.decode(encoded).abandonment == abandonment:
             return record, encoded
-    signed = release.sign_abandon_confirmation(
+    signed = release.sign_consent_to_abandon_domain_token(
         current.state.domain,
         current.hash,
         abandonment,
         state_store.identity.id,
         state_store.identity.signing,
-        had_promised=abandonment.successor in {get_promised_token_hash(record), *record.abandoned},
+        had_promised=abandonment.successor in {get_hash_of_pending_domain_token(record), *record.abandoned},
     )
     encoded = release.CODEC.encode(signed)
     return _replace(record, releases=(*record.releases, encoded)), encoded
@@ -139,8 +145,8 @@ def make_sealing_key_proposal(
     return _replace(record, offers=number, offer=OFFERS.encode(signed)), key
 
 
-def require_token_not_abandoned(
-    record: MembershipRecord, current: InstalledDomain, successor: VerifiedNextToken, statement: bytes
+def require_domain_token_not_abandoned(
+    record: MembershipRecord, current: InstalledDomain, successor: VerifiedDomainToken, statement: bytes
 ) -> None:
     """Raise Abandoned if a quorum has cancelled this domain token, so that the module must not install it.
 
@@ -152,21 +158,21 @@ def require_token_not_abandoned(
     """
     if successor.hash in record.abandoned:
         raise Abandoned("the module has proof that the token is abandoned")
-    own_releases = _find_abandon_confirmations(record, successor.hash)
+    own_releases = _find_consents_to_abandon_token(record, successor.hash)
     if own_releases:
         lost = frozenset(module for release in own_releases for module in release.abandonment.lost)
         if not statement:
             raise Abandoned("the module has released the token")
-        release.require_install_confirmation(current.state, successor, lost, statement)
+        release.require_proof_of_installed_domain_token(current.state, successor, lost, statement)
 
 
-def require_no_conflicting_promise(record: MembershipRecord, successor: VerifiedNextToken) -> None:
+def require_no_conflicting_promise(record: MembershipRecord, successor: VerifiedDomainToken) -> None:
     """Raise PromiseBroken if this module has committed to a next domain token other than ``successor``."""
-    if get_promised_token_hash(record) not in {None, successor.hash}:
+    if get_hash_of_pending_domain_token(record) not in {None, successor.hash}:
         raise PromiseBroken("the module has promised to install another token")
 
 
-def select_sealing_key(state_store: StateStore, successor: VerifiedNextToken) -> RecipientKey | None:
+def select_sealing_key(state_store: StateStore, successor: VerifiedDomainToken) -> RecipientKey | None:
     """Return the private key with which this module can decrypt the domain keys in a domain token.
 
     Returns None if the token does not list this module. Raises OfferMissing if the module does not have that key.
@@ -180,33 +186,33 @@ def select_sealing_key(state_store: StateStore, successor: VerifiedNextToken) ->
     raise OfferMissing("the token is sealed to a key that this module does not have")
 
 
-def _find_own_install_promise(state_store: StateStore, record: MembershipRecord) -> bytes:
+def _find_promise_signed_by_this_module(state_store: StateStore, record: MembershipRecord) -> bytes:
     for encoded in record.promises:
-        if promise.CODEC.decode(encoded).member == state_store.identity.id:
+        if promise.PROMISE_TO_INSTALL_CODEC.decode(encoded).member == state_store.identity.id:
             return encoded
     raise NotAMember("the token did not need this module's promise")
 
 
-def _reject_if_abandoned(record: MembershipRecord, token_hash: bytes) -> None:
-    if token_hash in record.abandoned or _find_abandon_confirmations(record, token_hash):
+def _reject_abandoned_domain_token(record: MembershipRecord, token_hash: bytes) -> None:
+    if token_hash in record.abandoned or _find_consents_to_abandon_token(record, token_hash):
         raise Abandoned("the module has released the token, or has proof that it is abandoned")
 
 
-def _find_abandon_confirmations(record: MembershipRecord, token_hash: bytes) -> list[AbandonConfirmation]:
-    releases: Iterable[AbandonConfirmation] = map(release.CODEC.decode, record.releases)
+def _find_consents_to_abandon_token(record: MembershipRecord, token_hash: bytes) -> list[ConsentToAbandonDomainToken]:
+    releases: Iterable[ConsentToAbandonDomainToken] = map(release.CODEC.decode, record.releases)
     return [release for release in releases if release.abandonment.successor == token_hash]
 
 
-def _clear_abandoned_promise(
-    record: MembershipRecord, current: InstalledDomain, abandonment_proof: AbandonmentProof | None
+def _withdraw_promise_for_abandoned_token(
+    record: MembershipRecord, current: InstalledDomain, abandonment_proof: ProofOfAbandonedDomainToken | None
 ) -> MembershipRecord:
     """Withdraw the module's promise to install a domain token, if that token is proven to be abandoned.
 
     Raises PromiseBroken if the module is still bound by a promise.
     """
-    before = get_promised_token_hash(record)
+    before = get_hash_of_pending_domain_token(record)
     if abandonment_proof is not None:
-        abandoned = require_abandoned(current.state, current.hash, abandonment_proof)
+        abandoned = verify_domain_token_was_abandoned(current.state, current.hash, abandonment_proof)
         record = _replace(record, abandoned=tuple(sorted({*record.abandoned, abandoned})))
         if before == abandoned:
             return _replace(record, promised=b"", promised_token=b"")
@@ -216,8 +222,8 @@ def _clear_abandoned_promise(
     return record
 
 
-def _require_retirement_period_elapsed(
-    record: MembershipRecord, current: InstalledDomain, successor: VerifiedNextToken, now: int
+def _enforce_delay_before_dropping_domain_key(
+    record: MembershipRecord, current: InstalledDomain, successor: VerifiedDomainToken, now: int
 ) -> None:
     change = successor.request.change
     if not isinstance(change, DropDomainKey):
@@ -229,7 +235,7 @@ def _require_retirement_period_elapsed(
         raise TooEarly("the domain key has not been retired here for the time that the domain requires")
 
 
-def _require_domain_keys_decryptable(state_store: StateStore, successor: VerifiedNextToken) -> None:
+def _check_module_can_decrypt_domain_keys(state_store: StateStore, successor: VerifiedDomainToken) -> None:
     key, identity = select_sealing_key(state_store, successor), state_store.identity
     if key is not None:
         wipe_all(open_domain_keys(successor, identity.id, key, device=identity.device).values())

@@ -24,20 +24,20 @@ from keystead.core.domain.changes import derive_domain_key_id
 from keystead.core.domain.domain_token import (
     TOKEN_ENCRYPTION_KEY_BYTES,
     DomainToken,
-    MemberWrappedKey,
+    KeyWrappedForMember,
     SealedDomainKey,
     TokenBody,
 )
 from keystead.core.domain.state import DEVICE_KEY_BYTES, DomainState, Member
-from keystead.core.domain.succession import VerifiedNextToken
+from keystead.core.domain.succession import VerifiedDomainToken
 from keystead.core.ports import Randomness
 from keystead.errors import FormatError, NoDomain, NotAMember, NotExportable
 from keystead.identifiers import DomainId, DomainKeyId, ModuleId
 from keystead.primitives.digest import Mac, require_equal
-from keystead.primitives.hpke import RecipientKey, seal_to
-from keystead.primitives.labels import Label
-from keystead.primitives.opening import open_key
-from keystead.primitives.sealing import NONCE_BYTES, LongTermKey, as_derivation_key, derive, seal
+from keystead.primitives.hpke import RecipientKey, encrypt_to_public_key
+from keystead.primitives.labels import DomainSeparationLabel
+from keystead.primitives.opening import decrypt_secret
+from keystead.primitives.sealing import NONCE_BYTES, LongTermKey, as_derivation_key, derive_key_material, seal
 from keystead.primitives.secret import Secret
 from keystead.primitives.wrapping import wrap_key_for_hsm
 from keystead.services.security_module.device import Hsm, HsmKeyHandle
@@ -59,7 +59,7 @@ class InstalledDomain(msgspec.Struct, frozen=True):
 
 
 def open_domain_keys(
-    successor: VerifiedNextToken,
+    successor: VerifiedDomainToken,
     module: ModuleId,
     sealing: RecipientKey,
     imported_random_key: bytes = b"",
@@ -131,7 +131,7 @@ def _check_size(package: Secret, size: int) -> None:
 def derive_mac_key(random_key: Secret) -> Secret:
     """Derive the key of the MAC over a token's body."""
     key = Secret.zeros(_MAC_KEY_BYTES)
-    derive(random_key.view, Label.DOMAIN_TOKEN_MAC, b"", key.view)
+    derive_key_material(random_key.view, DomainSeparationLabel.DOMAIN_TOKEN_MAC, b"", key.view)
     return key
 
 
@@ -146,13 +146,16 @@ def compute_commitment(key: LongTermKey, domain: DomainId, key_id: DomainKeyId) 
     The domain's state lists it, so that each member can check that it received the same key as all others.
     """
     out = bytearray(_COMMITMENT_BYTES)
-    derive(
-        as_derivation_key(key), Label.DOMAIN_KEY_COMMITMENT, domain_token.build_commitment_context(domain, key_id), out
+    derive_key_material(
+        as_derivation_key(key),
+        DomainSeparationLabel.DOMAIN_KEY_COMMITMENT,
+        domain_token.build_kdf_context_for_key_commitment(domain, key_id),
+        out,
     )
     return bytes(out)
 
 
-def _find_encrypted_member_secrets(packages: tuple[MemberWrappedKey, ...], module: ModuleId) -> bytes:
+def _find_encrypted_member_secrets(packages: tuple[KeyWrappedForMember, ...], module: ModuleId) -> bytes:
     for package in packages:
         if package.member == module:
             return package.sealed_random_key
@@ -161,7 +164,7 @@ def _find_encrypted_member_secrets(packages: tuple[MemberWrappedKey, ...], modul
 
 def _open_domain_key(random_key: Secret, state: DomainState, sealed: SealedDomainKey) -> Secret:
     aad = domain_token.build_sealed_key_aad(state.domain_id, state.version, DomainKeyId(sealed.id))
-    key = open_key(random_key.view, Label.DOMAIN_KEY, sealed.nonce, sealed.sealed, aad)
+    key = decrypt_secret(random_key.view, DomainSeparationLabel.DOMAIN_KEY, sealed.nonce, sealed.sealed, aad)
     if len(key) != DOMAIN_KEY_BYTES:
         raise FormatError("a domain key has the wrong size")
     return key
@@ -192,7 +195,7 @@ def issue_token(
         if isinstance(request.change, AddDomainKey):
             key_id = derive_domain_key_id(request)
             device = identity.device
-            added = Secret.random(DOMAIN_KEY_BYTES, randomness) if device is None else device.generate(key_id.hex())
+            added = Secret.random(DOMAIN_KEY_BYTES, randomness) if device is None else device.generate_key(key_id.hex())
             keys[key_id] = added
             commitments[key_id] = compute_commitment(added, predecessor.domain_id, key_id)
         state = succession.apply_request(predecessor, request, commitments)
@@ -211,7 +214,7 @@ def issue_token(
                     state,
                     _seal_domain_keys(state, keys, recipients, random_key, randomness),
                     tuple(
-                        MemberWrappedKey(
+                        KeyWrappedForMember(
                             member.id, _encrypt_member_secrets(state, member, keys, identity, random_key, body_mac_key)
                         )
                         for member in recipients
@@ -222,9 +225,9 @@ def issue_token(
     finally:
         if added is not None:
             added.wipe()
-    signature = identity.signing.sign(Label.DOMAIN_TOKEN, domain_token.build_signed_content(body, mac))
+    signature = identity.signing.sign(DomainSeparationLabel.DOMAIN_TOKEN, domain_token.build_signed_content(body, mac))
     encoded = domain_token.CODEC.encode(DomainToken(body, mac, signature))
-    return succession.verify_next_token(predecessor, predecessor_hash, encoded, now).encoded
+    return succession.verify_next_domain_token(predecessor, predecessor_hash, encoded, now).encoded
 
 
 def _seal_domain_keys(
@@ -247,9 +250,13 @@ def _seal_domain_keys(
         key = keys[key_id]
         if not isinstance(key, Secret):
             raise _build_not_exportable_error()
-        nonce = randomness.token(NONCE_BYTES)
+        nonce = randomness.generate_bytes(NONCE_BYTES)
         aad = domain_token.build_sealed_key_aad(state.domain_id, state.version, key_id)
-        sealed.append(SealedDomainKey(key_id, nonce, seal(random_key.view, Label.DOMAIN_KEY, nonce, key.view, aad)))
+        sealed.append(
+            SealedDomainKey(
+                key_id, nonce, seal(random_key.view, DomainSeparationLabel.DOMAIN_KEY, nonce, key.view, aad)
+            )
+        )
     return tuple(sealed)
 
 
@@ -282,15 +289,15 @@ def _encrypt_member_secrets(
     if not member.hsm_rsa_modulus:
         if random_key is None:
             raise _build_not_exportable_error()
-        return seal_to(member.hpke_public_key, info, random_key.view)
-    wrapped = [_wrap_for_member_device(keys[DomainKeyId(entry.id)], member, identity) for entry in state.domain_keys]
+        return encrypt_to_public_key(member.hpke_public_key, info, random_key.view)
+    wrapped = [_wrap_domain_key_for_hsm(keys[DomainKeyId(entry.id)], member, identity) for entry in state.domain_keys]
     with Secret.zeros(_MAC_KEY_BYTES + DEVICE_KEY_BYTES * len(wrapped)) as content:
         content.view[:_MAC_KEY_BYTES] = body_mac_key.view
         content.view[_MAC_KEY_BYTES:] = b"".join(wrapped)
-        return seal_to(member.hpke_public_key, info, content.view)
+        return encrypt_to_public_key(member.hpke_public_key, info, content.view)
 
 
-def _wrap_for_member_device(key: LongTermKey, member: Member, identity: ModuleIdentity) -> bytes:
+def _wrap_domain_key_for_hsm(key: LongTermKey, member: Member, identity: ModuleIdentity) -> bytes:
     if isinstance(key, Secret):
         return wrap_key_for_hsm(member.hsm_rsa_modulus, key.view)
     if identity.device is None or not isinstance(key, HsmKeyHandle):

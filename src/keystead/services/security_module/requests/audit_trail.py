@@ -6,26 +6,31 @@ from functools import lru_cache
 from keystead import errors
 from keystead.core.audit.blocks import AuditRecord, RecordBlock, encode_audited_claims
 from keystead.core.keys.record import VerifiedKeyRecord
-from keystead.core.operations.context import BatchAuditGroup
+from keystead.core.operations.context import AuditDataForBatchItems
 from keystead.core.operations.grant_constraints import get_encryption_context
-from keystead.core.operations.lookup import OptionalKeyLookup, OptionalKeysLookup, RequiredKeysLookup, verify_lookup
+from keystead.core.operations.lookup import (
+    KeysThatMustExist,
+    KeysToLoadIfPresent,
+    KeyToLoadIfPresent,
+    verify_records_match_request,
+)
 from keystead.core.operations.preconditions import MAX_ENCRYPTION_CONTEXT_BYTES, is_encryption_context_too_long
 from keystead.core.protocols.module_session.work import RETRYABLE_ERROR_CODES, WorkItemResult
 from keystead.core.protocols.proof import (
-    MAX_CACHED_CLAIMS,
+    CALLER_CLAIMS_CACHE_ENTRIES,
     MAX_CACHED_CLAIMS_BYTES,
-    decode_shared_claims,
-    get_encoded_shared_claims,
+    decode_caller_claims,
+    get_encoded_caller_claims,
 )
 from keystead.identifiers import AccountId, key_arn
-from keystead.services.security_module.requests.stages import ItemWithKeys, VerifiedItem
+from keystead.services.security_module.requests.stages import AuthenticatedRequest, RequestWithDecryptedKeys
 
 
 def build_audit_block(
-    verified: Sequence[VerifiedItem | WorkItemResult],
-    opened: Sequence[ItemWithKeys | WorkItemResult],
+    verified: Sequence[AuthenticatedRequest | WorkItemResult],
+    opened: Sequence[RequestWithDecryptedKeys | WorkItemResult],
     outcomes: Sequence[WorkItemResult],
-    batches: Sequence[tuple[ItemWithKeys, tuple[BatchAuditGroup, ...]]],
+    batches: Sequence[tuple[RequestWithDecryptedKeys, tuple[AuditDataForBatchItems, ...]]],
     now: int,
 ) -> RecordBlock | None:
     """Return the block of audit records for these requests; None if there is nothing to record.
@@ -43,13 +48,15 @@ def build_audit_block(
     for request, with_keys, outcome in zip(verified, opened, outcomes, strict=True):
         if isinstance(request, WorkItemResult) or outcome.key_store_request or outcome.code in RETRYABLE_ERROR_CODES:
             continue
-        shared_claims = get_encoded_shared_claims(request.item.proof)
+        shared_claims = get_encoded_caller_claims(request.item.proof)
         caller_index = caller_indexes.get(shared_claims)
         if caller_index is None:
             caller_index = caller_indexes[shared_claims] = len(caller_indexes)
             is_cacheable = len(shared_claims) < MAX_CACHED_CLAIMS_BYTES
             callers.append(
-                _get_audited_claims(shared_claims) if is_cacheable else encode_audited_claims(request.claims)
+                _encode_caller_details_for_audit(shared_claims)
+                if is_cacheable
+                else encode_audited_claims(request.claims)
             )
         found = next((found for batch, found in batches if batch is with_keys), ()) if batches else ()
         if not found:
@@ -61,10 +68,10 @@ def build_audit_block(
     return RecordBlock(now, tuple(callers), tuple(keys.arns), tuple(uses)) if uses else None
 
 
-@lru_cache(MAX_CACHED_CLAIMS)
-def _get_audited_claims(shared_claims: bytes) -> bytes:
+@lru_cache(CALLER_CLAIMS_CACHE_ENTRIES)
+def _encode_caller_details_for_audit(shared_claims: bytes) -> bytes:
     """Return the encoded caller details to record for a request. Cached, because they are the same in many requests."""
-    return encode_audited_claims(decode_shared_claims(shared_claims))
+    return encode_audited_claims(decode_caller_claims(shared_claims))
 
 
 class _KeyIndex:
@@ -89,10 +96,10 @@ class _KeyIndex:
 
 
 def _collect_keys_and_contexts(
-    opened: ItemWithKeys | WorkItemResult, outcome: WorkItemResult, body: bytes, index: _KeyIndex
+    opened: RequestWithDecryptedKeys | WorkItemResult, outcome: WorkItemResult, body: bytes, index: _KeyIndex
 ) -> tuple[tuple[int, ...], tuple[Mapping[str, str], ...]]:
     """Return the indexes of the keys that a request used or created, and the used keys' encryption contexts."""
-    named = _get_keys_named_in_request(opened, outcome.code) if isinstance(opened, ItemWithKeys) else ()
+    named = _get_keys_named_in_request(opened, outcome.code) if isinstance(opened, RequestWithDecryptedKeys) else ()
     indexes = [index.add_key(key) for key in named]
     contexts = [_get_encryption_context(opened, number, body) for number in range(len(named))]  # type: ignore[arg-type]  # has keys
     if outcome.change is not None:
@@ -101,7 +108,7 @@ def _collect_keys_and_contexts(
     return tuple(indexes), tuple(contexts)
 
 
-def _get_encryption_context(opened: ItemWithKeys, key_index: int, body: bytes) -> Mapping[str, str]:
+def _get_encryption_context(opened: RequestWithDecryptedKeys, key_index: int, body: bytes) -> Mapping[str, str]:
     """Return the encryption context for a key. An oversized one is omitted, so that it cannot flood the disk."""
     found = get_encryption_context(opened.request, key_index)
     return (
@@ -111,7 +118,7 @@ def _get_encryption_context(opened: ItemWithKeys, key_index: int, body: bytes) -
     )
 
 
-def _get_keys_named_in_request(opened: ItemWithKeys, code: str) -> tuple[VerifiedKeyRecord, ...]:
+def _get_keys_named_in_request(opened: RequestWithDecryptedKeys, code: str) -> tuple[VerifiedKeyRecord, ...]:
     """Return the KMS keys that the request specifies. Keys that a List operation merely returns are not included.
 
     The keys of a successful request are already verified. Those of a failed request are verified here, because a
@@ -122,7 +129,7 @@ def _get_keys_named_in_request(opened: ItemWithKeys, code: str) -> tuple[Verifie
     claims = opened.claims
     try:
         lookup = opened.operation.lookup(opened.request, AccountId(claims.account), claims.target_region)
-        verify_lookup(lookup, opened.keys, opened.names)
+        verify_records_match_request(lookup, opened.keys, opened.names)
     except errors.KeysteadError:
         return ()
-    return opened.keys if isinstance(lookup, RequiredKeysLookup | OptionalKeysLookup | OptionalKeyLookup) else ()
+    return opened.keys if isinstance(lookup, KeysThatMustExist | KeysToLoadIfPresent | KeyToLoadIfPresent) else ()

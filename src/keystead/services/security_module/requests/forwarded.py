@@ -11,12 +11,12 @@ from typing import Final
 from keystead.core.keys.record import KeyTransaction
 from keystead.identifiers import KeyId
 
-MAX_QUEUED_CHANGES: Final = 1_024
+MAX_QUEUED_KEY_UPDATES: Final = 1_024
 """When the queue is full, the oldest change is dropped. The next use of that key queues a new change."""
 _MAX_CHANGES_PER_RESPONSE: Final = 64
 
 
-class ForwardedChangeQueue:
+class PendingKeyUpdateQueue:
     """The newest forwarded change of each key, in order of arrival. Owned by the event loop."""
 
     def __init__(self) -> None:
@@ -39,7 +39,7 @@ class ForwardedChangeQueue:
             self._last_number += 1
             self._changes.pop(key.key_id, None)
             self._changes[key.key_id] = self._last_number, entry
-            if len(self._changes) > MAX_QUEUED_CHANGES:
+            if len(self._changes) > MAX_QUEUED_KEY_UPDATES:
                 self._changes.popitem(last=False)
 
     def read_after(self, number: int) -> tuple[tuple[KeyTransaction, ...], int]:

@@ -23,11 +23,11 @@ from keystead.core.audit.blocks import RecordBlock
 from keystead.core.domain.state import DomainState
 from keystead.core.keys.metadata import KeyMetadata
 from keystead.core.operations.authorizer import PolicyAuthorizer
-from keystead.core.operations.context import BatchAuditGroup
+from keystead.core.operations.context import AuditDataForBatchItems
 from keystead.core.policy.budget import EvaluationThrottle
 from keystead.core.ports import Buffer, Clock
 from keystead.core.protocols.module_session.work import (
-    NOT_READY_CODE,
+    NOT_READY_ERROR_CODE,
     EncodedWorkItem,
     ResponseFrame,
     WorkItemResult,
@@ -49,20 +49,24 @@ from keystead.primitives.digest import Mac, sha256
 from keystead.primitives.secret import wipe
 from keystead.services.security_module.event_log import EventLog
 from keystead.services.security_module.requests.audit_trail import build_audit_block
-from keystead.services.security_module.requests.forwarded import ForwardedChangeQueue
+from keystead.services.security_module.requests.forwarded import PendingKeyUpdateQueue
 from keystead.services.security_module.requests.new_material import NewMaterialGuard
-from keystead.services.security_module.requests.records import DecryptedKeyRecordCache, FrameKeyRecords, RollbackGuard
+from keystead.services.security_module.requests.records import (
+    DecryptedKeyRecordCache,
+    KeyRecordsForRequests,
+    RollbackGuard,
+)
 from keystead.services.security_module.requests.sessions import SessionManager
 from keystead.services.security_module.requests.stages import (
-    DecodedItem,
-    ExternalPartyInterfaces,
-    ItemWithKeys,
+    ClientsOfOtherServices,
+    DecodedRequest,
     RequestDependencies,
-    decode_item,
+    RequestWithDecryptedKeys,
+    authorize_and_execute_request,
+    decode_authenticated_request,
     encode_response,
-    execute_item,
     load_keys,
-    verify_item,
+    verify_request_authentication,
 )
 from keystead.services.security_module.vault.vault import DomainVault
 
@@ -78,7 +82,7 @@ BATCH_TIMEOUT_SECONDS: Final = 0.05
 """Wall-clock time after which batch operations return unfinished anyway, so that front ends do not assume a hang."""
 
 
-def run_stage(
+def apply_step_to_each_item(
     stage: Callable[[T], U], items: Sequence[T | E], final_type: type[E], on_error: Callable[[int, Exception], E]
 ) -> list[U | E]:
     """Apply a stage to each item, and return the results.
@@ -133,7 +137,7 @@ class RequestExecutor:
         vault: DomainVault,
         sessions: SessionManager,
         event_log: EventLog,
-        peers: ExternalPartyInterfaces,
+        peers: ClientsOfOtherServices,
         record: Callable[[RecordBlock], None],
         clock: Clock,
     ) -> None:
@@ -148,7 +152,7 @@ class RequestExecutor:
         self._rollback_guard = RollbackGuard()
         self._material_guard = NewMaterialGuard()
         self._record = record
-        self.forwarded_changes = ForwardedChangeQueue()
+        self.forwarded_changes = PendingKeyUpdateQueue()
         """Changes that the coordinator must store for services without write access."""
         self._unlogged_refusals: Counter[tuple[str, str]] = Counter()
         self.request_count = 0
@@ -164,11 +168,11 @@ class RequestExecutor:
         self._domain: DomainState | None = None
 
     @property
-    def cached_bytes(self) -> dict[str, int]:
+    def cache_sizes_in_bytes(self) -> dict[str, int]:
         """The size of each cache."""
         return {"records": self._cache.cached_bytes, "policies": self._authorizer.cached_bytes}
 
-    def use_domain(self, domain: DomainState) -> None:
+    def set_domain_state(self, domain: DomainState) -> None:
         """Use this domain from now on, and drop cached keys."""
         self._domain = domain
         self._cache.clear()
@@ -194,7 +198,7 @@ class RequestExecutor:
         work = decode_request_frame(content)
         self.request_count += len(work.items)
         vouchers = [self._open_authentication_session(token, now) for token in work.vouchers]
-        records = FrameKeyRecords(work.records, self._cache, self._rollback_guard, self._throttle, now)
+        records = KeyRecordsForRequests(work.records, self._cache, self._rollback_guard, self._throttle, now)
         # A frame with records but no requests is how a front end announces the changes that it has committed.
         if not work.items:
             records.track_committed_records(self._material_guard)
@@ -203,49 +207,53 @@ class RequestExecutor:
         def build_error_outcome(index: int, error: Exception) -> WorkItemResult:
             return self._convert_error_to_outcome(work.items[index], error)
 
-        verified = run_stage(
-            lambda item: verify_item(item, vouchers[item.voucher], audience, now),
+        verified = apply_step_to_each_item(
+            lambda item: verify_request_authentication(item, vouchers[item.voucher], audience, now),
             work.items,
             WorkItemResult,
             build_error_outcome,
         )
-        decoded = run_stage(decode_item, verified, WorkItemResult, build_error_outcome)
+        decoded = apply_step_to_each_item(decode_authenticated_request, verified, WorkItemResult, build_error_outcome)
         self._count_operations(decoded)
-        with_keys = run_stage(
+        with_keys = apply_step_to_each_item(
             lambda item: load_keys(item, records, material_guard, now), decoded, WorkItemResult, build_error_outcome
         )
-        batches: list[tuple[ItemWithKeys, tuple[BatchAuditGroup, ...]]] = []
+        batches: list[tuple[RequestWithDecryptedKeys, tuple[AuditDataForBatchItems, ...]]] = []
         is_time_up = _BatchTimeBudget(self._clock).is_exhausted
         executed: list[WorkItemResult] = []
 
-        def execute(item: ItemWithKeys) -> WorkItemResult:
+        def execute(item: RequestWithDecryptedKeys) -> WorkItemResult:
             executed.append(self._execute(item, now, batches, is_time_up))
             return executed[-1]
 
         try:
-            outcomes = run_stage(execute, with_keys, WorkItemResult, build_error_outcome)
+            outcomes = apply_step_to_each_item(execute, with_keys, WorkItemResult, build_error_outcome)
             self._log_refusals()
             # Record before responding, so that not even a compromised front end can use a key without a trace (M25).
             block = build_audit_block(verified, with_keys, outcomes, batches, now)
             if block is not None:
                 self._record(block)
-            self._queue_forwarded_changes(with_keys, outcomes)
+            self._queue_key_updates_for_coordinator(with_keys, outcomes)
             return encode_response_frame(ResponseFrame(tuple(outcomes)))
         finally:
             for outcome in executed:
                 if type(outcome.body) is bytearray:
                     wipe(outcome.body)
 
-    def _count_operations(self, items: Sequence[DecodedItem | WorkItemResult]) -> None:
+    def _count_operations(self, items: Sequence[DecodedRequest | WorkItemResult]) -> None:
         for item in items:
-            if isinstance(item, DecodedItem):
+            if isinstance(item, DecodedRequest):
                 self.operation_counts[item.operation.name] += 1
 
-    def _queue_forwarded_changes(
-        self, items: Sequence[ItemWithKeys | WorkItemResult], outcomes: Sequence[WorkItemResult]
+    def _queue_key_updates_for_coordinator(
+        self, items: Sequence[RequestWithDecryptedKeys | WorkItemResult], outcomes: Sequence[WorkItemResult]
     ) -> None:
         for item, outcome in zip(items, outcomes, strict=True):
-            if outcome.change is not None and isinstance(item, ItemWithKeys) and item.claims.is_forwarded:
+            if (
+                outcome.change is not None
+                and isinstance(item, RequestWithDecryptedKeys)
+                and item.claims.is_made_via_service
+            ):
                 self.forwarded_changes.add(outcome.change)
 
     @property
@@ -271,16 +279,16 @@ class RequestExecutor:
 
     def _execute(
         self,
-        request: ItemWithKeys,
+        request: RequestWithDecryptedKeys,
         now: int,
-        batches: list[tuple[ItemWithKeys, tuple[BatchAuditGroup, ...]]],
+        batches: list[tuple[RequestWithDecryptedKeys, tuple[AuditDataForBatchItems, ...]]],
         is_time_up: Callable[[float], bool],
     ) -> WorkItemResult:
         """Execute a request and encode its response at once, which wipes its secrets before the next one runs.
 
         If the request is a batch, it is appended to ``batches`` with the results of its items.
         """
-        result = execute_item(request, now, self._state, self._dependencies, is_time_up)
+        result = authorize_and_execute_request(request, now, self._state, self._dependencies, is_time_up)
         if result.uses:
             batches.append((request, result.uses))
         return encode_response(request.claims.body, result)
@@ -293,7 +301,7 @@ class RequestExecutor:
         if isinstance(error, KeyStoreRequired):
             return WorkItemResult(sha256(item.body), "", None, b"", key_store_request=error.key_store_request)
         if isinstance(error, NotReady):
-            return WorkItemResult(sha256(item.body), NOT_READY_CODE, None, b"")
+            return WorkItemResult(sha256(item.body), NOT_READY_ERROR_CODE, None, b"")
         if isinstance(error, Refusal):
             self._unlogged_refusals[type(error).__name__, str(error)] += 1
         else:

@@ -14,7 +14,7 @@ from typing import Final
 from keystead.core.keys.metadata import KeyMetadata
 from keystead.core.keys.record import KeyRecord, VerifiedKeyRecord
 from keystead.core.policy.budget import EvaluationThrottle
-from keystead.core.protocols.module_session.work import OUTDATED_RECORDS_CODE
+from keystead.core.protocols.module_session.work import OUTDATED_RECORDS_ERROR_CODE
 from keystead.errors import RecordError, ServiceError
 from keystead.identifiers import KeyId
 from keystead.services.security_module.requests.new_material import UNCOMMITTED_CHANGE_WINDOW_MS, NewMaterialGuard
@@ -22,7 +22,7 @@ from keystead.services.security_module.vault.vault import DomainVault
 
 MAX_TRACKED_KEYS: Final = 16_384
 """Number of keys whose generation is tracked. Beyond this, the least recently seen key is evicted."""
-ROLLBACK_GRACE_MS: Final = 10_000
+OUTDATED_RECORD_GRACE_PERIOD_MS: Final = 10_000
 """How long an honest front end may still send an outdated record.
 
 A front end caches records for one second, retries for two, and may have to wait for a custom key store.
@@ -53,8 +53,8 @@ class RollbackGuard:
         end has reported the database commit. Remembering a change that is never committed would make the module reject
         the stored record until it restarts.
 
-        If the newer record appeared recently, this raises ServiceError with OUTDATED_RECORDS_CODE, so that the front
-        end reads the record again. If it appeared longer ago, the repository was rolled back, and this raises
+        If the newer record appeared recently, this raises ServiceError with OUTDATED_RECORDS_ERROR_CODE, so that the
+        front end reads the record again. If it appeared longer ago, the repository was rolled back, and this raises
         RecordError.
         """
         newest_seen = self._generations.get(metadata.key_id)
@@ -67,11 +67,11 @@ class RollbackGuard:
             self._generations.popitem(last=False)
         # Stops the replay of a record from before a key was disabled or its policy was tightened.
         if metadata.generation < newest_seen[0]:
-            if now - newest_seen[1] > ROLLBACK_GRACE_MS:
+            if now - newest_seen[1] > OUTDATED_RECORD_GRACE_PERIOD_MS:
                 raise RecordError(
                     f"the record is older than another one of this key that the module has seen: {metadata.arn}"
                 )
-            raise ServiceError(OUTDATED_RECORDS_CODE)
+            raise ServiceError(OUTDATED_RECORDS_ERROR_CODE)
 
 
 def _estimate_change_time(metadata: KeyMetadata) -> int:
@@ -127,7 +127,7 @@ class DecryptedKeyRecordCache:
         self.cached_bytes = 0
 
 
-class FrameKeyRecords:
+class KeyRecordsForRequests:
     """The key records that came with one frame of requests. Each is decrypted once, when a request first needs it."""
 
     def __init__(
@@ -146,7 +146,7 @@ class FrameKeyRecords:
         self._now = now
         self._opened: dict[int, VerifiedKeyRecord] = {}
 
-    def open_keys(self, indexes: tuple[int, ...], account: str) -> tuple[VerifiedKeyRecord, ...]:
+    def decrypt_records(self, indexes: tuple[int, ...], account: str) -> tuple[VerifiedKeyRecord, ...]:
         """Decrypt and return the key records at these indexes.
 
         Raises ServiceError with ThrottlingException if the account has used more than its share of the module's
@@ -158,9 +158,9 @@ class FrameKeyRecords:
             self._throttle.run(
                 account, self._now, lambda budget: budget.spend(THROTTLE_COST_PER_DECRYPTED_RECORD * uncached)
             )
-        return tuple([self.open_key(index) for index in indexes])
+        return tuple([self.decrypt_record(index) for index in indexes])
 
-    def open_page(self, indexes: tuple[int, ...]) -> tuple[VerifiedKeyRecord, ...]:
+    def decrypt_records_for_listing(self, indexes: tuple[int, ...]) -> tuple[VerifiedKeyRecord, ...]:
         """Decrypt the key records for one page of a List operation, tolerating recently outdated ones.
 
         If outdated records were rejected, a listing could never succeed while keys change constantly. The results are
@@ -180,7 +180,7 @@ class FrameKeyRecords:
                 self._rollback_guard.check(metadata, self._now, is_committed=True)
                 material_guard.confirm(metadata, self._now)
 
-    def open_key(self, index: int) -> VerifiedKeyRecord:
+    def decrypt_record(self, index: int) -> VerifiedKeyRecord:
         """Decrypt the key record at position ``index`` in the front end's message; raises RecordError.
 
         ``RollbackGuard.check`` rejects the record if the module has seen a newer one for the same key.

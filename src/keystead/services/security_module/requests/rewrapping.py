@@ -4,11 +4,11 @@ import msgspec
 from msgspec.structs import replace
 
 from keystead.core.keys.metadata import encode_metadata
-from keystead.core.keys.next_state import build_token_digest_fields
+from keystead.core.keys.next_state import update_digests_of_wrapped_material
 from keystead.core.keys.record import KeyChange, KeyRecord, KeyTokenChange, VerifiedKeyRecord
 from keystead.core.ports import Buffer
 from keystead.core.protocols.module_session.rewrapping import (
-    RewrappedKey,
+    KeyRewrapResult,
     WrappedKeyRecord,
     decode_rewrap_request,
     encode_rewrap_response,
@@ -17,7 +17,7 @@ from keystead.core.tokens.envelope import read_domain_key_id
 from keystead.errors import DeviceUnavailable, Refusal
 from keystead.identifiers import DomainKeyId
 from keystead.primitives.digest import sha256
-from keystead.services.security_module.requests.frame import run_stage
+from keystead.services.security_module.requests.frame import apply_step_to_each_item
 from keystead.services.security_module.vault.vault import DomainVault
 
 
@@ -29,21 +29,21 @@ class RecordRewrapper:
         self._vault = vault
         self._previous_request_count = 0
 
-    def rewrap_frame(self, content: Buffer, served: int) -> bytearray:
+    def rewrap_records(self, content: Buffer, served: int) -> bytearray:
         """Rewrap the key records in one message from the coordinator, and return the response.
 
         The argument ``served`` is the number of customer requests since the process started. The response reports the
         increase, so that the coordinator can slow down while the module is busy. Raises FormatError, NoDomain.
         """
         newest = self._vault.newest_domain_key
-        opened = run_stage(
-            self._open_record, decode_rewrap_request(content).records, RewrappedKey, _convert_error_to_outcome
+        opened = apply_step_to_each_item(
+            self._open_record, decode_rewrap_request(content).records, KeyRewrapResult, _convert_error_to_outcome
         )
-        rewrapped = run_stage(
-            lambda key: self._rewrap_tokens(key, newest), opened, RewrappedKey, _convert_error_to_outcome
+        rewrapped = apply_step_to_each_item(
+            lambda key: self._rewrap_tokens(key, newest), opened, KeyRewrapResult, _convert_error_to_outcome
         )
-        outcomes = run_stage(
-            lambda key: self._rewrap_metadata(key, newest), rewrapped, RewrappedKey, _convert_error_to_outcome
+        outcomes = apply_step_to_each_item(
+            lambda key: self._rewrap_metadata(key, newest), rewrapped, KeyRewrapResult, _convert_error_to_outcome
         )
         new_requests, self._previous_request_count = served - self._previous_request_count, served
         return bytearray(encode_rewrap_response(tuple(outcomes), new_requests))
@@ -51,7 +51,7 @@ class RecordRewrapper:
     def _open_record(self, key: WrappedKeyRecord) -> VerifiedKeyRecord:
         return self._vault.open_record(KeyRecord(key.head, key.tokens, {}))
 
-    def _rewrap_tokens(self, key: VerifiedKeyRecord, newest: DomainKeyId) -> "_RewrappedTokens":
+    def _rewrap_tokens(self, key: VerifiedKeyRecord, newest: DomainKeyId) -> "_KeyWithRewrappedMaterial":
         """Re-encrypt the material of each key version under the newest domain key.
 
         A key that is being shredded is skipped, so that its material is destroyed together with the old domain key.
@@ -64,29 +64,31 @@ class RecordRewrapper:
         ]
         # Shredding depends on this: the tokens become unreadable when the old domain key is dropped.
         if key.metadata.shredded:
-            return _RewrappedTokens(key, (), left_behind=bool(under_old_keys))
-        return _RewrappedTokens(
+            return _KeyWithRewrappedMaterial(key, (), left_behind=bool(under_old_keys))
+        return _KeyWithRewrappedMaterial(
             key, tuple([self._vault.rewrap_token(key, number) for number in under_old_keys]), left_behind=False
         )
 
-    def _rewrap_metadata(self, rewrapped: "_RewrappedTokens", newest: DomainKeyId) -> RewrappedKey:
+    def _rewrap_metadata(self, rewrapped: "_KeyWithRewrappedMaterial", newest: DomainKeyId) -> KeyRewrapResult:
         """Put the digests of a key's re-encrypted material into its metadata record, then re-encrypt the record."""
         key, tokens = rewrapped.key, rewrapped.tokens
         if not tokens and read_domain_key_id(key.sealed) == newest:
-            return RewrappedKey(left_behind=rewrapped.left_behind)
+            return KeyRewrapResult(left_behind=rewrapped.left_behind)
         metadata = key.metadata
         # The generation stays: the key itself has not changed.
         sealed = self._vault.seal_metadata(
-            encode_metadata(replace(metadata, **build_token_digest_fields(metadata, tokens)) if tokens else metadata)
+            encode_metadata(
+                replace(metadata, **update_digests_of_wrapped_material(metadata, tokens)) if tokens else metadata
+            )
         )
         replaces = sha256(key.sealed)
         change = KeyChange(
             metadata.key_id, metadata.account, metadata.region, replaces, sealed.head, sealed.domain_key, tokens
         )
-        return RewrappedKey(change, rewrapped.left_behind)
+        return KeyRewrapResult(change, rewrapped.left_behind)
 
 
-class _RewrappedTokens(msgspec.Struct, frozen=True, gc=False):
+class _KeyWithRewrappedMaterial(msgspec.Struct, frozen=True, gc=False):
     """A key whose material has been re-encrypted, but whose metadata record has not yet."""
 
     key: VerifiedKeyRecord
@@ -94,11 +96,11 @@ class _RewrappedTokens(msgspec.Struct, frozen=True, gc=False):
     left_behind: bool
 
 
-def _convert_error_to_outcome(_index: int, error: Exception) -> RewrappedKey:
+def _convert_error_to_outcome(_index: int, error: Exception) -> KeyRewrapResult:
     """Return a failed result for a key record that was rejected, so that the other records are still rewrapped.
 
     Re-raises DeviceUnavailable and any error that is not a Refusal. These fail the whole rewrap request.
     """
     if not isinstance(error, Refusal) or isinstance(error, DeviceUnavailable):
         raise error
-    return RewrappedKey(refusal_number=error.number)
+    return KeyRewrapResult(refusal_number=error.number)

@@ -18,7 +18,7 @@ from keystead.core.encoding import Milliseconds, OperatorIdField, StrictCodec
 from keystead.core.ports import Buffer, Randomness
 from keystead.core.protocols.module_session.connection import SessionOwner
 from keystead.core.protocols.module_session.handshake import SESSION_LIFETIME_MS, GrantedSession, VerifiedHello
-from keystead.core.protocols.proof import derive_proof_key
+from keystead.core.protocols.proof import derive_authentication_mac_key
 from keystead.core.tokens.envelope import SealedContentType, join_length_prefixed
 from keystead.errors import FormatError, NoDomain, SealError, UnknownVoucher
 from keystead.identifiers import DomainId, OperatorId
@@ -29,7 +29,7 @@ from keystead.services.security_module.membership.domain_keys import DomainKeys
 SESSION_KEY_BYTES: Final = 32
 MAX_CACHED_SESSIONS: Final = 1024
 """Beyond this, the oldest session is evicted."""
-_PROOF_KEY_BYTES: Final = 32
+_REQUEST_MAC_KEY_BYTES: Final = 32
 
 
 class SessionClaims(msgspec.Struct, frozen=True, array_like=True):
@@ -48,7 +48,7 @@ def build_associated_data(domain: DomainId) -> bytes:
     return join_length_prefixed(domain)
 
 
-def pack_token_content(session_key: Buffer, claims: SessionClaims) -> bytearray:
+def encode_session_token_plaintext(session_key: Buffer, claims: SessionClaims) -> bytearray:
     """Encode the session key and the claims as the plaintext of a session token, in a buffer that the caller wipes."""
     encoded_claims = _CLAIMS_CODEC.encode(claims)
     packed = bytearray(SESSION_KEY_BYTES + len(encoded_claims))
@@ -83,7 +83,7 @@ class SessionManager:
         self._vouch_operators: frozenset[OperatorId] = frozenset()
         self._opened: dict[bytes, OpenedSession] = {}
 
-    def use_domain(self, state: DomainState) -> None:
+    def set_domain_state(self, state: DomainState) -> None:
         """Use this domain from now on, and drop cached sessions."""
         self._state = state
         self._vouch_operators = frozenset(state.get_operators_with(Permission.VOUCH))
@@ -96,7 +96,7 @@ class SessionManager:
         """
         session_key = Secret.random(SESSION_KEY_BYTES, self._randomness)
         expires = now + SESSION_LIFETIME_MS
-        packed = pack_token_content(session_key.view, SessionClaims(admitted.operator, now, expires))
+        packed = encode_session_token_plaintext(session_key.view, SessionClaims(admitted.operator, now, expires))
         token = self._domain_keys.seal_and_wipe(
             SealedContentType.OPERATOR_KEY_TOKEN, packed, build_associated_data(self._domain.domain_id)
         )
@@ -148,11 +148,11 @@ class SessionManager:
         return self._state
 
     def _decrypt_token(self, token: bytes) -> OpenedSession:
-        with self._domain_keys.open(
+        with self._domain_keys.decrypt_sealed_object(
             SealedContentType.OPERATOR_KEY_TOKEN, token, build_associated_data(self._domain.domain_id)
         ) as packed:
             claims = unpack_claims(packed.view)
             key = Secret.from_buffer(packed.view[:SESSION_KEY_BYTES])
-        with Secret.zeros(_PROOF_KEY_BYTES) as derived:
-            derive_proof_key(key.view, derived.view)
+        with Secret.zeros(_REQUEST_MAC_KEY_BYTES) as derived:
+            derive_authentication_mac_key(key.view, derived.view)
             return OpenedSession(SessionOwner(operator=claims.operator, expires=claims.expires), key, Mac(derived.view))

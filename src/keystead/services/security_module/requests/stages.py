@@ -32,8 +32,8 @@ from keystead.core.protocols.aws_json.model import Shape
 from keystead.core.protocols.aws_json.rendering import encode_response_body
 from keystead.core.protocols.module_session.work import (
     BATCH_UNFINISHED_CODE,
-    OUTDATED_RECORDS_CODE,
-    UNCONFIRMED_MATERIAL_CODE,
+    OUTDATED_RECORDS_ERROR_CODE,
+    UNCONFIRMED_MATERIAL_ERROR_CODE,
     EncodedWorkItem,
     WorkItemResult,
     read_batch_progress,
@@ -46,7 +46,7 @@ from keystead.identifiers import AccountId, AliasName, OperatorId
 from keystead.primitives.digest import Mac
 from keystead.primitives.secret import wipe
 from keystead.services.security_module.requests.new_material import NewMaterialGuard
-from keystead.services.security_module.requests.records import FrameKeyRecords
+from keystead.services.security_module.requests.records import KeyRecordsForRequests
 
 _ENCRYPTION_CONTEXT_FIELDS: Final = (
     "encryption_context",
@@ -60,14 +60,16 @@ _MAX_ENCODED_CIPHERTEXT_BYTES: Final = 8192 + 4
 _encoder: Final = msgspec.json.Encoder()
 
 
-class VerifiedItem(msgspec.Struct, frozen=True, gc=False):
+class AuthenticatedRequest(msgspec.Struct, frozen=True, gc=False):
     """A request with a valid proof, from the authentication service, that the caller signed exactly this body."""
 
     item: EncodedWorkItem
     claims: Claims
 
 
-def verify_item(item: EncodedWorkItem, voucher: Mac | Refusal, audience: OperatorId, now: int) -> VerifiedItem:
+def verify_request_authentication(
+    item: EncodedWorkItem, voucher: Mac | Refusal, audience: OperatorId, now: int
+) -> AuthenticatedRequest:
     """Verify the MAC with which the authentication service confirmed that the client signed this request.
 
     The argument ``voucher`` is the HMAC object of the authentication service's session. If that session was rejected,
@@ -78,10 +80,10 @@ def verify_item(item: EncodedWorkItem, voucher: Mac | Refusal, audience: Operato
         raise voucher
     # Stops a front end (T3) from inventing a request, altering its body or caller, or using a proof that has expired or
     # was made for another front end (M4, M5).
-    return VerifiedItem(item, verify_proof(voucher, item.proof, audience, item.body, now))
+    return AuthenticatedRequest(item, verify_proof(voucher, item.proof, audience, item.body, now))
 
 
-class DecodedItem(msgspec.Struct, frozen=True, gc=False):
+class DecodedRequest(msgspec.Struct, frozen=True, gc=False):
     """A valid request of a supported operation."""
 
     item: EncodedWorkItem
@@ -90,7 +92,7 @@ class DecodedItem(msgspec.Struct, frozen=True, gc=False):
     request: Shape
 
 
-def decode_item(verified: VerifiedItem) -> DecodedItem:
+def decode_authenticated_request(verified: AuthenticatedRequest) -> DecodedRequest:
     """Decode the body of an authenticated request; raises ServiceError if it is invalid.
 
     Raises ProofError if the request was authenticated for another region and does not involve this one.
@@ -101,14 +103,14 @@ def decode_item(verified: VerifiedItem) -> DecodedItem:
     operation = find_operation(claims.action)
     check_authentication_method(claims)
     request = operation.apply_default_key(decode_request(operation.name, verified.item.body), claims)
-    if claims.is_forwarded:
-        request = _bind_contexts_to_service(request)
+    if claims.is_made_via_service:
+        request = _mark_encryption_contexts_as_forwarded(request)
     if claims.other_region:
         operation = _select_regional_operation(operation, request, claims.other_region)
-    return DecodedItem(verified.item, claims, operation, request)
+    return DecodedRequest(verified.item, claims, operation, request)
 
 
-def _bind_contexts_to_service(request: Shape) -> Shape:
+def _mark_encryption_contexts_as_forwarded(request: Shape) -> Shape:
     """Mark the request's encryption contexts as supplied by a service that acts on the customer's behalf.
 
     Marked contexts never match a customer's own. This stops customers from making ciphertexts that the storage service
@@ -130,7 +132,7 @@ def _select_regional_operation(operation: Operation, request: Shape, region: str
     return operation.other_region.operation
 
 
-class ItemWithKeys(msgspec.Struct, frozen=True, gc=False):
+class RequestWithDecryptedKeys(msgspec.Struct, frozen=True, gc=False):
     """A request with its decrypted key records.
 
     The front end chose the records, so they may belong to other keys. Executing the operation checks this first.
@@ -148,26 +150,26 @@ class ItemWithKeys(msgspec.Struct, frozen=True, gc=False):
 
 
 def load_keys(
-    decoded: DecodedItem, records: FrameKeyRecords, material_guard: NewMaterialGuard | None, now: int
-) -> ItemWithKeys:
+    decoded: DecodedRequest, records: KeyRecordsForRequests, material_guard: NewMaterialGuard | None, now: int
+) -> RequestWithDecryptedKeys:
     """Decrypt the key records that the request needs.
 
-    Recently outdated records are accepted only for List operations. Raises ServiceError with UNCONFIRMED_MATERIAL_CODE
-    if there is a ``material_guard`` and it withholds a key's material. Errors from
+    Recently outdated records are accepted only for List operations. Raises ServiceError with
+    UNCONFIRMED_MATERIAL_ERROR_CODE if there is a ``material_guard`` and it withholds a key's material. Errors from
     ``KeyRecordsForRequests.decrypt_records`` propagate.
     """
     item = decoded.item
     try:
-        keys = records.open_keys(item.keys, decoded.claims.account)
+        keys = records.decrypt_records(item.keys, decoded.claims.account)
     except ServiceError as error:
-        if error.code != OUTDATED_RECORDS_CODE or not _is_listing(decoded):
+        if error.code != OUTDATED_RECORDS_ERROR_CODE or not _is_listing(decoded):
             raise
-        keys = records.open_page(item.keys)
+        keys = records.decrypt_records_for_listing(item.keys)
     if material_guard is not None:
         for key in keys:
             if material_guard.needs_confirmation(decoded.operation.name, key, now):
-                raise ServiceError(UNCONFIRMED_MATERIAL_CODE)
-    return ItemWithKeys(
+                raise ServiceError(UNCONFIRMED_MATERIAL_ERROR_CODE)
+    return RequestWithDecryptedKeys(
         decoded.claims,
         decoded.operation,
         decoded.request,
@@ -178,7 +180,7 @@ def load_keys(
     )
 
 
-def _is_listing(decoded: DecodedItem) -> bool:
+def _is_listing(decoded: DecodedRequest) -> bool:
     claims = decoded.claims
     lookup = decoded.operation.lookup(decoded.request, AccountId(claims.account), claims.target_region)
     return isinstance(lookup, KeysPage | AliasesPage | RetirableGrantsPage | SearchPage)
@@ -211,7 +213,7 @@ def encode_response(request: bytes, result: OperationResult) -> WorkItemResult:
     return WorkItemResult(request, code, None, body, result.change)
 
 
-class ExternalPartyInterfaces(msgspec.Struct, frozen=True):
+class ClientsOfOtherServices(msgspec.Struct, frozen=True):
     """The module's interfaces to the other parties of a request: recipients, key stores, regions and event readers."""
 
     attestation: RecipientVerifier
@@ -225,11 +227,11 @@ class RequestDependencies(msgspec.Struct, frozen=True):
 
     vault: Vault
     authorizer: Authorizer
-    peers: ExternalPartyInterfaces
+    peers: ClientsOfOtherServices
 
 
-def execute_item(
-    opened: ItemWithKeys,
+def authorize_and_execute_request(
+    opened: RequestWithDecryptedKeys,
     now: int,
     domain: DomainState,
     dependencies: RequestDependencies,

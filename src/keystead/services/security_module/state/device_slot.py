@@ -10,7 +10,7 @@ from keystead.errors import DeviceUnavailable
 from keystead.services.security_module.device import Hsm, HsmKeyHandle
 
 
-class DeviceRootSecretStorage:
+class RootSecretsInHsm:
     """Stores the module's root secrets in an HSM, as one key for each generation."""
 
     kind = RootSecretStorageKind.PKCS11
@@ -36,7 +36,7 @@ class DeviceRootSecretStorage:
         """Return the secrets by generation; raises DeviceUnavailable."""
         return self._device.list_root_secrets()
 
-    def create_next_secret(self, after: int) -> HsmKeyHandle:
+    def create_new_root_secret(self, after: int) -> HsmKeyHandle:
         """Generate root secret number ``after + 1`` in the HSM, and return a handle to it."""
         secret = self._device.create_root_secret(after + 1)
         self._pending_deletions.discard(after + 1)

@@ -17,10 +17,10 @@ from typing import Final
 from keystead.core.ports import Buffer, Channel, ChannelHandler, Network, Randomness
 from keystead.core.protocols import root_escrow
 from keystead.errors import FormatError, PeerUnavailable, Refusal
-from keystead.primitives.hpke import RecipientKey, seal_to
+from keystead.primitives.hpke import RecipientKey, encrypt_to_public_key
 from keystead.primitives.secret import Secret
 from keystead.services.security_module.event_log import EventLog
-from keystead.services.security_module.state.memory_slot import MemoryRootSecretStorage
+from keystead.services.security_module.state.memory_slot import RootSecretsInMemory
 
 MAX_MODULES_WITH_STORED_SECRETS: Final = 256
 """Maximum number of other modules whose root secrets one module holds."""
@@ -97,12 +97,14 @@ class EscrowConnection(ChannelHandler):
             self._escrow.store(request.slot, self._key.open(info, request.sealed))
             return self._rotate_key()
         secrets = self._escrow.fetch(request.slot)
-        return root_escrow.FetchSecretsResponse(b"" if secrets is None else seal_to(request.key, info, secrets.view))
+        return root_escrow.FetchSecretsResponse(
+            b"" if secrets is None else encrypt_to_public_key(request.key, info, secrets.view)
+        )
 
     def _rotate_key(self) -> root_escrow.EscrowReadyResponse:
         self._wipe_key()
         self._key = RecipientKey.generate(self._escrow.randomness)
-        return root_escrow.EscrowReadyResponse(self._key.public)
+        return root_escrow.EscrowReadyResponse(self._key.public_key)
 
     def _wipe_key(self) -> None:
         if self._key is not None:
@@ -113,7 +115,7 @@ class EscrowConnection(ChannelHandler):
 class EscrowClient(ChannelHandler):
     """The module's connection to one escrow: another module that holds a copy of this module's root secrets."""
 
-    def __init__(self, slot: MemoryRootSecretStorage, escrow: str, randomness: Randomness, event_log: EventLog) -> None:
+    def __init__(self, slot: RootSecretsInMemory, escrow: str, randomness: Randomness, event_log: EventLog) -> None:
         """Keep a copy of the root secrets in ``slot`` with the module at the address ``escrow``."""
         self._slot = slot
         self._escrow = escrow
@@ -141,7 +143,7 @@ class EscrowClient(ChannelHandler):
         therefore do not count as erased.
         """
         self._channel = channel
-        self._slot.set_escrowed_revision(self._escrow)
+        self._slot.record_revision_held_by_peer(self._escrow)
 
     def on_channel_message(self, message: Buffer) -> None:
         """Process a response from the peer module that stores a copy of this module's root secrets.
@@ -162,14 +164,14 @@ class EscrowClient(ChannelHandler):
             return
         if self._confirmed_revision >= 0:
             self._log_once("root secret kept")
-            self._slot.set_escrowed_revision(self._escrow, self._confirmed_revision)
+            self._slot.record_revision_held_by_peer(self._escrow, self._confirmed_revision)
         self.synchronize()
 
     def on_channel_close(self) -> None:
         """Record that it is no longer known which root secrets the other module holds; it may still be running."""
         if self._channel is not None:
             self._channel = None
-            self._slot.set_escrowed_revision(self._escrow)
+            self._slot.record_revision_held_by_peer(self._escrow)
 
     def close(self) -> None:
         """Close the connection and ignore later messages."""
@@ -185,15 +187,17 @@ class EscrowClient(ChannelHandler):
         slot, channel = self._slot, self._channel
         if channel is None or not self._key:
             return
-        if not slot.has_current_secret:
+        if not slot.can_decrypt_state_file:
             if not self._has_requested:
                 self._has_requested, self._own_key = True, RecipientKey.generate(self._randomness)
                 channel.send(
-                    root_escrow.REQUEST_CODEC.encode(root_escrow.FetchSecretsRequest(slot.name, self._own_key.public))
+                    root_escrow.REQUEST_CODEC.encode(
+                        root_escrow.FetchSecretsRequest(slot.name, self._own_key.public_key)
+                    )
                 )
         elif self._confirmed_revision != slot.revision:
             with slot.serialize() as content:
-                sealed = seal_to(self._key, root_escrow.build_sealing_info(slot.name), content.view)
+                sealed = encrypt_to_public_key(self._key, root_escrow.build_sealing_info(slot.name), content.view)
             self._key, self._sent_revision = b"", slot.revision
             channel.send(root_escrow.REQUEST_CODEC.encode(root_escrow.StoreSecretsRequest(slot.name, sealed)))
 
@@ -205,7 +209,7 @@ class EscrowClient(ChannelHandler):
             if response.sealed:
                 with key.open(root_escrow.build_sealing_info(self._slot.name), response.sealed) as content:
                     self._slot.restore(content)
-        if not self._slot.has_current_secret:
+        if not self._slot.can_decrypt_state_file:
             self._log_once("root secret not kept")
 
     def _log_once(self, event: str) -> None:
@@ -220,7 +224,7 @@ class EscrowClients:
 
     def __init__(
         self,
-        slot: MemoryRootSecretStorage,
+        slot: RootSecretsInMemory,
         network: Network,
         escrows: Callable[[], Collection[str]],
         randomness: Randomness,
@@ -235,11 +239,11 @@ class EscrowClients:
         self._changed = asyncio.Event()
         slot.on_change = self._synchronize
 
-    async def run(self) -> None:
+    async def stay_connected_to_other_modules(self) -> None:
         """Until cancelled, stay connected to the other modules that hold copies of this module's root secrets."""
         try:
             while True:
-                await self._connect_missing()
+                await self._reconnect_to_other_modules()
                 await asyncio.sleep(DISCOVERY_INTERVAL_SECONDS)
         finally:
             for client in self._clients.values():
@@ -251,7 +255,7 @@ class EscrowClients:
             self._changed.clear()
             await self._changed.wait()
 
-    async def _connect_missing(self) -> None:
+    async def _reconnect_to_other_modules(self) -> None:
         addresses = self._escrows()
         for escrow in self._clients.keys() - addresses:
             self._remove_escrow(escrow)
@@ -259,7 +263,7 @@ class EscrowClients:
             address for address in addresses if address not in self._clients or not self._clients[address].is_open
         ]
         for escrow in missing:  # until it responds, each of them may hold a destroyed secret
-            self._slot.set_escrowed_revision(escrow)
+            self._slot.record_revision_held_by_peer(escrow)
         for escrow in missing:
             await self._connect(escrow)
 
@@ -273,7 +277,7 @@ class EscrowClients:
     def _remove_escrow(self, escrow: str) -> None:
         """Stop tracking a peer module whose process has ended. Its copy of the root secrets no longer exists."""
         self._clients.pop(escrow).close()
-        self._slot.remove_escrow(escrow)
+        self._slot.remove_peer_module(escrow)
 
     def _synchronize(self) -> None:
         self._changed.set()

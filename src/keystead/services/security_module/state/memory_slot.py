@@ -14,13 +14,13 @@ from keystead.core.domain.state import RootSecretStorageKind
 from keystead.core.ports import Randomness
 from keystead.errors import NoKeeper
 from keystead.primitives.secret import Secret
-from keystead.services.security_module.state.root_slot import GENERATION_BYTES, ROOT_SECRET_BYTES
+from keystead.services.security_module.state.root_slot import ROOT_SECRET_BYTES, SECRET_VERSION_NUMBER_BYTES
 
-_ROOT_SECRET_ENTRY_BYTES: Final = GENERATION_BYTES + ROOT_SECRET_BYTES
-_UNKNOWN_REVISION: Final = -1
+_ROOT_SECRET_ENTRY_BYTES: Final = SECRET_VERSION_NUMBER_BYTES + ROOT_SECRET_BYTES
+_UNKNOWN_SECRETS_REVISION: Final = -1
 
 
-class MemoryRootSecretStorage:
+class RootSecretsInMemory:
     """The module's own copy of its root secrets, and which other module holds which revision of them.
 
     Owned by the event loop.
@@ -53,14 +53,14 @@ class MemoryRootSecretStorage:
             self._generate_next_secret()
 
     @property
-    def has_current_secret(self) -> bool:
+    def can_decrypt_state_file(self) -> bool:
         """Whether the root secret that decrypts the module's file is available."""
         return self._current_generation == 0 or self._current_generation in self._secrets
 
     @property
     def is_ready(self) -> bool:
         """Whether the module can start. A new module must wait until another module holds a copy of its root secret."""
-        return self.has_current_secret and (self._current_generation > 0 or self._is_held_by_another_module)
+        return self.can_decrypt_state_file and (self._current_generation > 0 or self._is_held_by_another_module)
 
     @property
     def is_erasure_complete(self) -> bool:
@@ -78,7 +78,7 @@ class MemoryRootSecretStorage:
             else {}
         )
 
-    def create_next_secret(self, after: int) -> Secret:
+    def create_new_root_secret(self, after: int) -> Secret:
         """Switch to the root secret that was generated in advance, and return it.
 
         Raises ``NoKeeper`` if no other module holds a copy of the new secret yet.
@@ -109,8 +109,12 @@ class MemoryRootSecretStorage:
         for start, generation in zip(
             range(0, len(content), _ROOT_SECRET_ENTRY_BYTES), sorted(self._secrets), strict=True
         ):
-            content.view[start : start + GENERATION_BYTES] = generation.to_bytes(GENERATION_BYTES, "big")
-            content.view[start + GENERATION_BYTES : start + _ROOT_SECRET_ENTRY_BYTES] = self._secrets[generation].view
+            content.view[start : start + SECRET_VERSION_NUMBER_BYTES] = generation.to_bytes(
+                SECRET_VERSION_NUMBER_BYTES, "big"
+            )
+            content.view[start + SECRET_VERSION_NUMBER_BYTES : start + _ROOT_SECRET_ENTRY_BYTES] = self._secrets[
+                generation
+            ].view
         return content
 
     def restore(self, content: Secret) -> None:
@@ -119,13 +123,15 @@ class MemoryRootSecretStorage:
         Does nothing if the list lacks the current secret.
         """
         for start in range(0, len(content) - _ROOT_SECRET_ENTRY_BYTES + 1, _ROOT_SECRET_ENTRY_BYTES):
-            generation = int.from_bytes(content.view[start : start + GENERATION_BYTES], "big")
-            secret = Secret.from_buffer(content.view[start + GENERATION_BYTES : start + _ROOT_SECRET_ENTRY_BYTES])
-            if generation == self._current_generation and not self.has_current_secret and self._opens_file(secret):
+            generation = int.from_bytes(content.view[start : start + SECRET_VERSION_NUMBER_BYTES], "big")
+            secret = Secret.from_buffer(
+                content.view[start + SECRET_VERSION_NUMBER_BYTES : start + _ROOT_SECRET_ENTRY_BYTES]
+            )
+            if generation == self._current_generation and not self.can_decrypt_state_file and self._opens_file(secret):
                 self._secrets[generation] = secret
                 self._generate_next_secret()
 
-    def set_escrowed_revision(self, escrow: str, revision: int = _UNKNOWN_REVISION) -> None:
+    def record_revision_held_by_peer(self, escrow: str, revision: int = _UNKNOWN_SECRETS_REVISION) -> None:
         """Record which revision of this module's root secrets a peer module holds.
 
         Omit ``revision`` if it is unknown. The peer is then assumed to hold every secret that it ever received, so none
@@ -134,7 +140,7 @@ class MemoryRootSecretStorage:
         self._escrows[escrow] = revision
         self.on_change()
 
-    def remove_escrow(self, escrow: str) -> None:
+    def remove_peer_module(self, escrow: str) -> None:
         """Record that another module's process has ended, which destroyed its copy of the root secrets."""
         self._escrows.pop(escrow, None)
 

@@ -11,18 +11,18 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Final
 
-from keystead.core.failpoints import DurableStep, durable
+from keystead.core.failpoints import DurableWriteKind, mark_durable_write
 from keystead.core.ports import Buffer, Disk, FileUnchanged, Randomness
 from keystead.errors import DeviceUnavailable, NotKept, OperatorError, SealError
-from keystead.primitives.labels import Label
-from keystead.primitives.opening import open_key
+from keystead.primitives.labels import DomainSeparationLabel
+from keystead.primitives.opening import decrypt_secret
 from keystead.primitives.sealing import NONCE_BYTES, LongTermKey, as_derivation_key, seal
 from keystead.primitives.secret import Secret
-from keystead.services.security_module.state.root_slot import GENERATION_BYTES, RootSecretStorage
+from keystead.services.security_module.state.root_slot import SECRET_VERSION_NUMBER_BYTES, RootSecretStorage
 
 FILE_NAME: Final = "module.sealed"
 _FORMAT_BYTE: Final = b"\x01"
-_HEADER_BYTES: Final = len(_FORMAT_BYTE) + GENERATION_BYTES
+_HEADER_BYTES: Final = len(_FORMAT_BYTE) + SECRET_VERSION_NUMBER_BYTES
 _CIPHERTEXT_OFFSET: Final = _HEADER_BYTES + NONCE_BYTES
 
 
@@ -49,7 +49,7 @@ def _decrypt_file(content: bytes, root: LongTermKey | None) -> Secret:
         content[_HEADER_BYTES:_CIPHERTEXT_OFFSET],
         content[_CIPHERTEXT_OFFSET:],
     )
-    return open_key(as_derivation_key(root), Label.ROOT_SLOT, nonce, sealed, header)
+    return decrypt_secret(as_derivation_key(root), DomainSeparationLabel.ROOT_SLOT, nonce, sealed, header)
 
 
 @contextmanager
@@ -122,8 +122,8 @@ class ModuleFile:
         (``NoKeeper``), or if the HSM fails (``DeviceUnavailable``).
         """
         before, root = self._generation, self._root
-        with _translate_write_errors(), durable(DurableStep.SLOT_PREPARATION):
-            secret = self._slot.create_next_secret(before)
+        with _translate_write_errors(), mark_durable_write(DurableWriteKind.SLOT_PREPARATION):
+            secret = self._slot.create_new_root_secret(before)
         try:
             self._write(content, before + 1, secret)
         except (NotKept, DeviceUnavailable):
@@ -140,12 +140,12 @@ class ModuleFile:
             self._destroy(self._stale.pop())
 
     def _write(self, content: Buffer, generation: int, root: LongTermKey) -> None:
-        header = _FORMAT_BYTE + generation.to_bytes(GENERATION_BYTES, "big")
-        nonce = self._randomness.token(NONCE_BYTES)
-        sealed = seal(as_derivation_key(root), Label.ROOT_SLOT, nonce, content, header)
-        with _translate_write_errors(), durable(DurableStep.MODULE_FILE):
+        header = _FORMAT_BYTE + generation.to_bytes(SECRET_VERSION_NUMBER_BYTES, "big")
+        nonce = self._randomness.generate_bytes(NONCE_BYTES)
+        sealed = seal(as_derivation_key(root), DomainSeparationLabel.ROOT_SLOT, nonce, content, header)
+        with _translate_write_errors(), mark_durable_write(DurableWriteKind.MODULE_FILE):
             self._disk.write(FILE_NAME, header + nonce + sealed)
 
     def _destroy(self, generation: int) -> None:
-        with durable(DurableStep.SLOT_DESTRUCTION):
+        with mark_durable_write(DurableWriteKind.SLOT_DESTRUCTION):
             self._slot.destroy(generation)

@@ -11,18 +11,18 @@ from typing import Final, Protocol
 from keystead.core.domain.state import RootSecretStorageKind
 from keystead.core.ports import Disk, Randomness
 from keystead.errors import ForbiddenError, OperatorError, SealError
-from keystead.primitives.labels import Label
-from keystead.primitives.opening import open_key
+from keystead.primitives.labels import DomainSeparationLabel
+from keystead.primitives.opening import decrypt_secret
 from keystead.primitives.sealing import NONCE_BYTES, OVERHEAD_BYTES, SALT_BYTES, LongTermKey, seal, stretch_passphrase
 from keystead.primitives.secret import Secret
 from keystead.services.security_module.device import Hsm
 
 ROOT_SECRET_BYTES: Final = 32
-GENERATION_BYTES: Final = 8
+SECRET_VERSION_NUMBER_BYTES: Final = 8
 _FILE_PREFIX: Final = "root-slot"
 _PASSPHRASE_FILE_PREFIX: Final = "passphrase-slot"  # noqa: S105 - not a secret
 _FORMAT_BYTE: Final = b"\x01"
-_HEADER_BYTES: Final = len(_FORMAT_BYTE) + GENERATION_BYTES + SALT_BYTES
+_HEADER_BYTES: Final = len(_FORMAT_BYTE) + SECRET_VERSION_NUMBER_BYTES + SALT_BYTES
 _CIPHERTEXT_OFFSET: Final = _HEADER_BYTES + NONCE_BYTES
 _PASSPHRASE_FILE_BYTES: Final = _CIPHERTEXT_OFFSET + ROOT_SECRET_BYTES + OVERHEAD_BYTES
 
@@ -44,7 +44,7 @@ class RootSecretStorage(Protocol):
     def load_secrets(self) -> Mapping[int, LongTermKey]:
         """Return the root secrets by generation number; raises OperatorError if their storage is damaged."""
 
-    def create_next_secret(self, after: int) -> LongTermKey:
+    def create_new_root_secret(self, after: int) -> LongTermKey:
         """Create root secret number ``after + 1``, store it durably, and return it.
 
         The previous secret remains. After an error, nothing has changed.
@@ -59,7 +59,7 @@ class RootSecretStorage(Protocol):
         """Destroy the root secret with this generation number. If it was the newest, the previous one is used again."""
 
 
-class FileRootSecretStorage:
+class RootSecretsInFiles:
     """Stores secrets in files that only the module's user can read.
 
     An old image of the disk still contains destroyed secrets.
@@ -78,22 +78,22 @@ class FileRootSecretStorage:
         """Return the root secrets by generation number, and finish deleting any file whose deletion was interrupted."""
         found = {}
         for _, content in read_root_secret_files(self._disk, _FILE_PREFIX):
-            if len(content) != GENERATION_BYTES + ROOT_SECRET_BYTES:
+            if len(content) != SECRET_VERSION_NUMBER_BYTES + ROOT_SECRET_BYTES:
                 raise OperatorError(
                     "the file with the module's root secret is damaged", "restore the module's directory from a backup"
                 )
-            found[int.from_bytes(content[:GENERATION_BYTES], "big")] = Secret.from_buffer(
-                bytearray(content[GENERATION_BYTES:])
+            found[int.from_bytes(content[:SECRET_VERSION_NUMBER_BYTES], "big")] = Secret.from_buffer(
+                bytearray(content[SECRET_VERSION_NUMBER_BYTES:])
             )
         return found
 
-    def create_next_secret(self, after: int) -> Secret:
+    def create_new_root_secret(self, after: int) -> Secret:
         """Generate root secret number ``after + 1`` and write it to its own file. The current secret remains."""
         generation = after + 1
         secret = Secret.random(ROOT_SECRET_BYTES, self._randomness)
         self._disk.write(
             get_root_secret_file_name(_FILE_PREFIX, generation),
-            generation.to_bytes(GENERATION_BYTES, "big") + bytes(secret.view),
+            generation.to_bytes(SECRET_VERSION_NUMBER_BYTES, "big") + bytes(secret.view),
         )
         return secret
 
@@ -117,7 +117,7 @@ def read_root_secret_files(disk: Disk, name: str) -> Iterator[tuple[str, bytes]]
             yield file, content
 
 
-class PassphraseRootSecretStorage:
+class RootSecretsUnderPassphrase:
     """Stores secrets under a passphrase, for modules that are kept offline.
 
     File: format (1 byte, 1) | generation (8 bytes) | salt (16 bytes) | nonce (16 bytes) | ciphertext, tag, commitment.
@@ -146,14 +146,14 @@ class PassphraseRootSecretStorage:
             )
         return found
 
-    def create_next_secret(self, after: int) -> Secret:
+    def create_new_root_secret(self, after: int) -> Secret:
         """Generate root secret number ``after + 1`` and write it to its own file. The current secret remains."""
         generation = after + 1
         secret = Secret.random(ROOT_SECRET_BYTES, self._randomness)
-        salt, nonce = self._randomness.token(SALT_BYTES), self._randomness.token(NONCE_BYTES)
-        header = _FORMAT_BYTE + generation.to_bytes(GENERATION_BYTES, "big") + salt
+        salt, nonce = self._randomness.generate_bytes(SALT_BYTES), self._randomness.generate_bytes(NONCE_BYTES)
+        header = _FORMAT_BYTE + generation.to_bytes(SECRET_VERSION_NUMBER_BYTES, "big") + salt
         with stretch_passphrase(self._passphrase.view, salt) as key:
-            sealed = seal(key.view, Label.PASSPHRASE_SLOT, nonce, secret.view, header)
+            sealed = seal(key.view, DomainSeparationLabel.PASSPHRASE_SLOT, nonce, secret.view, header)
         self._disk.write(get_root_secret_file_name(_PASSPHRASE_FILE_PREFIX, generation), header + nonce + sealed)
         return secret
 
@@ -169,7 +169,7 @@ class PassphraseRootSecretStorage:
         )
         with stretch_passphrase(self._passphrase.view, header[-SALT_BYTES:]) as key:
             try:
-                return open_key(key.view, Label.PASSPHRASE_SLOT, nonce, sealed, header)
+                return decrypt_secret(key.view, DomainSeparationLabel.PASSPHRASE_SLOT, nonce, sealed, header)
             except SealError:
                 raise ForbiddenError(
                     "the passphrase is wrong, or the file was changed",

@@ -11,7 +11,7 @@ from keystead.core.domain.state import (
     RootSecretStorageKind,
     compute_module_fingerprint,
     derive_module_id,
-    trim_state_fields,
+    omit_attributes_if_empty,
 )
 from keystead.core.encoding import Bytes16, Bytes32, StrictCodec
 from keystead.core.ports import Disk, Randomness
@@ -47,19 +47,21 @@ class ModuleIdentity:
     @cached_property
     def id(self) -> ModuleId:
         """The module's id, derived from its signing key."""
-        return derive_module_id(self.signing.public)
+        return derive_module_id(self.signing.public_key)
 
     @cached_property
     def fingerprint(self) -> str:
         """The fingerprint that operators compare before they add the module to a domain."""
-        return compute_module_fingerprint(self.signing.public, self.encode_public_sealing_key(self.sealing), self.slot)
+        return compute_module_fingerprint(
+            self.signing.public_key, self.encode_public_sealing_key(self.sealing), self.slot
+        )
 
     def encode_public_sealing_key(self, sealing: RecipientKey) -> bytes:
         """Encode the public key with which this module receives domain keys, as it appears in the list of members.
 
         If the module keeps its domain keys in an HSM, the HSM's public key is appended.
         """
-        return sealing.public if self.device is None else sealing.public + self.device.public_key
+        return sealing.public_key if self.device is None else sealing.public_key + self.device.public_key
 
 
 class DomainKeyRetirement(msgspec.Struct, frozen=True, array_like=True):
@@ -101,7 +103,7 @@ class MembershipRecord(msgspec.Struct, frozen=True, array_like=True):
 def _encode_record(record: MembershipRecord) -> bytes:
     fields = msgspec.to_builtins(record, builtin_types=(bytes,))
     if record.predecessor is not None:
-        trim_state_fields(fields[MembershipRecord.__struct_fields__.index("predecessor")])
+        omit_attributes_if_empty(fields[MembershipRecord.__struct_fields__.index("predecessor")])
     return msgspec.msgpack.encode(fields)
 
 

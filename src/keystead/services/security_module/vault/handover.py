@@ -13,11 +13,11 @@ from keystead.core.keys.record import KeyTokenChange, VerifiedKeyRecord
 from keystead.core.keys.vault import KeyHandoverService, KeyMaterialForOwner
 from keystead.core.ports import Randomness
 from keystead.core.tokens.envelope import SealedContentType
-from keystead.core.tokens.handover import SEALED_KEY_CODEC, SealedKey, SealedKeyVersion
+from keystead.core.tokens.handover import SEALED_KEY_CODEC, EncryptedMaterialForOwner, SealedKeyVersion
 from keystead.errors import RecordError
-from keystead.primitives.labels import Label
-from keystead.primitives.opening import open_key
-from keystead.primitives.sealing import NONCE_BYTES, prepare_key, seal
+from keystead.primitives.labels import DomainSeparationLabel
+from keystead.primitives.opening import decrypt_secret
+from keystead.primitives.sealing import NONCE_BYTES, prepare_key_for_derivation, seal
 from keystead.primitives.secret import Secret, wipe
 from keystead.services.security_module.vault.key_tokens import (
     DomainKeySealer,
@@ -28,7 +28,7 @@ from keystead.services.security_module.vault.key_tokens import (
 _HANDOVER_SECRET_BYTES: Final = 32
 
 
-class HandoverTokenSealer(KeyHandoverService):
+class KeyHandoverToOwner(KeyHandoverService):
     """Builds what Keystead stores for a key whose encrypted material is given to its owner.
 
     Each version's key token contains the secret that decrypts the material. Until the owner has confirmed receipt, it
@@ -56,12 +56,21 @@ class HandoverTokenSealer(KeyHandoverService):
         """
         tokens, versions = [], []
         for number in _list_version_numbers(key.metadata):
-            binding, nonce = build_key_token_associated_data(key.metadata, number), self._randomness.token(NONCE_BYTES)
+            binding, nonce = (
+                build_key_token_associated_data(key.metadata, number),
+                self._randomness.generate_bytes(NONCE_BYTES),
+            )
             with (
                 Secret.random(_HANDOVER_SECRET_BYTES, self._randomness) as half,
                 self._open_material(key, number) as material,
             ):
-                sealed = nonce + seal(prepare_key(half.view), Label.SUSPENDED_MATERIAL, nonce, material.view, binding)
+                sealed = nonce + seal(
+                    prepare_key_for_derivation(half.view),
+                    DomainSeparationLabel.SUSPENDED_MATERIAL,
+                    nonce,
+                    material.view,
+                    binding,
+                )
                 content = bytearray(_HANDOVER_SECRET_BYTES + len(sealed))
                 content[:_HANDOVER_SECRET_BYTES], content[_HANDOVER_SECRET_BYTES:] = half.view, sealed
             try:
@@ -71,7 +80,7 @@ class HandoverTokenSealer(KeyHandoverService):
             versions.append(SealedKeyVersion(number, sealed))
         return KeyMaterialForOwner(_encode_sealed_key(key.metadata, versions), tuple(tokens))
 
-    def recompute_sealed_key(self, key: VerifiedKeyRecord) -> bytes:
+    def reproduce_material_sent_to_owner(self, key: VerifiedKeyRecord) -> bytes:
         """Return Keystead's copy of the encrypted key material, so that the owner can download it again.
 
         Raises RecordError if that copy has been deleted.
@@ -84,7 +93,7 @@ class HandoverTokenSealer(KeyHandoverService):
                 versions.append(SealedKeyVersion(number, bytes(content.view[_HANDOVER_SECRET_BYTES:])))
         return _encode_sealed_key(key.metadata, versions)
 
-    def discard_sealed_key(self, key: VerifiedKeyRecord) -> tuple[KeyTokenChange, ...]:
+    def discard_material_sent_to_owner(self, key: VerifiedKeyRecord) -> tuple[KeyTokenChange, ...]:
         """Delete Keystead's copy of the encrypted key material, after the owner has confirmed receipt.
 
         Returns the new record for each key version, which contains only the secret that decrypts the owner's copy.
@@ -96,7 +105,9 @@ class HandoverTokenSealer(KeyHandoverService):
                 tokens.append(self._outer_layer.seal(key.metadata, number, content.view[:_HANDOVER_SECRET_BYTES]))
         return tuple(tokens)
 
-    def restore_key_tokens(self, key: VerifiedKeyRecord, sealed_key: bytes) -> tuple[KeyTokenChange, ...]:
+    def restore_material_returned_by_owner(
+        self, key: VerifiedKeyRecord, sealed_key: bytes
+    ) -> tuple[KeyTokenChange, ...]:
         """Make a suspended key usable again from ``sealed_key``, the encrypted material that the key's owner kept.
 
         Returns the material of each key version, encrypted under the domain key. Raises FormatError, SealError,
@@ -109,9 +120,9 @@ class HandoverTokenSealer(KeyHandoverService):
             binding = build_key_token_associated_data(key.metadata, number)
             with (
                 self._outer_layer.open(key, number) as content,
-                open_key(
+                decrypt_secret(
                     content.view[:_HANDOVER_SECRET_BYTES],
-                    Label.SUSPENDED_MATERIAL,
+                    DomainSeparationLabel.SUSPENDED_MATERIAL,
                     sealed[:NONCE_BYTES],
                     sealed[NONCE_BYTES:],
                     binding,
@@ -133,4 +144,4 @@ def _list_version_numbers(metadata: KeyMetadata) -> list[int]:
 
 
 def _encode_sealed_key(metadata: KeyMetadata, versions: list[SealedKeyVersion]) -> bytes:
-    return SEALED_KEY_CODEC.encode(SealedKey(1, metadata.arn, tuple(versions)))
+    return SEALED_KEY_CODEC.encode(EncryptedMaterialForOwner(1, metadata.arn, tuple(versions)))

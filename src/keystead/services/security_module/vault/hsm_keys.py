@@ -10,7 +10,7 @@ from typing import Final, TypeAlias
 from keystead.core.domain.state import DEVICE_KEY_BYTES, ID_SIZE
 from keystead.core.keys.metadata import KeyMetadata
 from keystead.core.keys.record import KeyTokenChange, VerifiedKeyRecord
-from keystead.core.keys.vault import NewKeyToken
+from keystead.core.keys.vault import NewEncryptedKeyMaterial
 from keystead.core.tokens import key_token
 from keystead.core.tokens.envelope import SealedContentType
 from keystead.errors import DeviceUnavailable, FormatError, NotInDevice, RecordError, SealError
@@ -21,7 +21,7 @@ from keystead.services.security_module.vault.key_tokens import build_key_token_a
 
 MAX_OPEN_KEYS: Final = 256
 """Number of keys that stay open in the device. Opening a key takes milliseconds."""
-_WRAPPED_COPY_BYTES: Final = ID_SIZE + DEVICE_KEY_BYTES
+_WRAPPED_KEY_ENTRY_BYTES: Final = ID_SIZE + DEVICE_KEY_BYTES
 CacheKey: TypeAlias = tuple[bytes, bytes]
 """A key token (the encrypted material of one key version) and its associated data."""
 
@@ -43,14 +43,14 @@ class HsmKeys:
         while self._open_keys:
             self._close(next(iter(self._open_keys)))
 
-    def generate(self, metadata: KeyMetadata, version: int) -> NewKeyToken:
+    def generate(self, metadata: KeyMetadata, version: int) -> NewEncryptedKeyMaterial:
         """Generate a key version in the HSM, and return its wrapped copies, encrypted for storage.
 
         Raises DeviceUnavailable, NotExportable.
         """
-        key = self._require_device().generate(metadata.key_id)
+        key = self._require_device().generate_key(metadata.key_id)
         try:
-            return NewKeyToken(
+            return NewEncryptedKeyMaterial(
                 self._seal_token(metadata, version, key), key_token.compute_material_id(metadata.key_id, key, b"")
             )
         finally:
@@ -98,11 +98,11 @@ class HsmKeys:
     def _unwrap_in_device(self, cache_key: CacheKey, metadata: KeyMetadata) -> HsmKeyHandle:
         device = self._require_device()
         try:
-            with self._domain_keys.open(SealedContentType.HSM_KEY_TOKEN, *cache_key) as content:
+            with self._domain_keys.decrypt_sealed_object(SealedContentType.HSM_KEY_TOKEN, *cache_key) as content:
                 copies = bytes(content.view)
-            starts = range(0, len(copies), _WRAPPED_COPY_BYTES)
+            starts = range(0, len(copies), _WRAPPED_KEY_ENTRY_BYTES)
             wrapped = {
-                copies[start : start + ID_SIZE]: copies[start + ID_SIZE : start + _WRAPPED_COPY_BYTES]
+                copies[start : start + ID_SIZE]: copies[start + ID_SIZE : start + _WRAPPED_KEY_ENTRY_BYTES]
                 for start in starts
             }
             if self._module not in wrapped:
@@ -111,7 +111,7 @@ class HsmKeys:
                     "rotate the domain key to copy it"
                 )
             opened = device.unwrap(wrapped[self._module], metadata.key_id)
-            device.retry(opened.ensure_open)
+            device.run_with_reconnect(opened.ensure_open)
         except (FormatError, SealError) as error:
             raise RecordError("the key token does not open for this key") from error
         return opened

@@ -18,7 +18,7 @@ class DomainKeySealer(Protocol):
     def seal(self, sealed_class: SealedContentType, content: Buffer, binding: bytes) -> tuple[DomainKeyId, bytes]:
         """Return the newest domain key's id, and the content sealed under it."""
 
-    def open(self, sealed_class: SealedContentType, encoded: bytes, binding: bytes) -> Secret:
+    def decrypt_sealed_object(self, sealed_class: SealedContentType, encoded: bytes, binding: bytes) -> Secret:
         """Return the content of a sealed object; raises FormatError, SealError."""
 
 
@@ -40,7 +40,7 @@ class TokenSealer:
     def open(self, key: VerifiedKeyRecord, version: int) -> Secret:
         """Decrypt the stored content of one version of a KMS key; raises RecordError. The caller wipes the result."""
         try:
-            return self._domain_keys.open(
+            return self._domain_keys.decrypt_sealed_object(
                 self._class, key.get_token(version), build_key_token_associated_data(key.metadata, version)
             )
         except (FormatError, SealError) as error:

@@ -22,7 +22,7 @@ from typing import Final, TypeAlias
 from keystead.core.format_level import PermittedFormatLevel
 from keystead.core.keys import vault
 from keystead.core.keys.metadata import PENDING_VERSION_NUMBER, KeyMetadata, KeyVersion, Suspension
-from keystead.core.keys.record import KeyRecord, KeyTokenChange, VerifiedKeyRecord, open_record
+from keystead.core.keys.record import KeyRecord, KeyTokenChange, VerifiedKeyRecord, verify_key_record
 from keystead.core.keys.specs import get_material_kind
 from keystead.core.ports import Buffer, Randomness
 from keystead.core.protocols.aws_json.shapes import DataKeyPairSpec, KeySpec
@@ -34,14 +34,14 @@ from keystead.core.tokens.ciphertext_blob import (
     encode_ciphertext_sequence_number,
 )
 from keystead.core.tokens.envelope import Envelope, SealedContentType
-from keystead.core.tokens.import_token import ImportClaims
+from keystead.core.tokens.import_token import KeyImportParameters
 from keystead.core.tokens.key_token import SECRET_KEY_BYTES_BY_SPEC, compute_material_id, get_material_sizes
 from keystead.errors import FormatError, RecordError, SealError
 from keystead.identifiers import DomainKeyId, KeyId
 from keystead.primitives import private_keys, public_keys, wrapping
 from keystead.primitives.digest import compute_hmac
-from keystead.primitives.labels import Label
-from keystead.primitives.opening import open_into, open_key
+from keystead.primitives.labels import DomainSeparationLabel
+from keystead.primitives.opening import decrypt_into_buffer, decrypt_secret
 from keystead.primitives.private_keys import PrivateKey
 from keystead.primitives.sealing import (
     NONCE_BYTES,
@@ -50,14 +50,14 @@ from keystead.primitives.sealing import (
     MessageKey,
     PreparedKey,
     derive_message_key,
-    prepare_key,
+    prepare_key_for_derivation,
     seal,
     unseal,
 )
 from keystead.primitives.secret import Secret, wipe
 from keystead.primitives.wrapping import unwrap_imported_material
 from keystead.services.security_module.membership.domain_keys import DomainKeys
-from keystead.services.security_module.vault.handover import HandoverTokenSealer
+from keystead.services.security_module.vault.handover import KeyHandoverToOwner
 from keystead.services.security_module.vault.hsm_keys import HsmKeys
 from keystead.services.security_module.vault.key_tokens import TokenSealer, build_key_token_associated_data
 from keystead.services.security_module.vault.rsa_keys import RsaKeyPool
@@ -77,7 +77,7 @@ class _BatchEncryptor:
 
     def __init__(self, key: Key, header: bytes, nonce: bytes) -> None:
         """Start a series. Every blob begins with ``header``; ``nonce`` must never have been used with this key."""
-        self._key = MessageKey(key, Label.CIPHERTEXT_SERIES, nonce)
+        self._key = MessageKey(key, DomainSeparationLabel.CIPHERTEXT_SERIES, nonce)
         self._prefix = header + nonce
         self._numbers = count()
 
@@ -91,7 +91,7 @@ class _BatchEncryptor:
         )
 
 
-class SuspendedKeyTokenSealer:
+class CipherForSuspendedKeys:
     """Encrypts and decrypts the material of suspended keys: first under the owner's key, then under a domain key.
 
     The caller supplies the owner's key each time; it is never stored.
@@ -104,9 +104,13 @@ class SuspendedKeyTokenSealer:
 
     def seal(self, metadata: KeyMetadata, version: int, lock_key: PreparedKey, material: Secret) -> KeyTokenChange:
         """Encrypt a version's material under ``lock_key`` and then under the domain key; return the key token."""
-        nonce = self._randomness.token(NONCE_BYTES)
+        nonce = self._randomness.generate_bytes(NONCE_BYTES)
         sealed = seal(
-            lock_key, Label.SUSPENDED_MATERIAL, nonce, material.view, build_key_token_associated_data(metadata, version)
+            lock_key,
+            DomainSeparationLabel.SUSPENDED_MATERIAL,
+            nonce,
+            material.view,
+            build_key_token_associated_data(metadata, version),
         )
         return self._outer_layer.seal(metadata, version, nonce + sealed)
 
@@ -118,9 +122,9 @@ class SuspendedKeyTokenSealer:
         """
         with self._outer_layer.open(key, version) as content:
             locked = bytes(content.view)
-        return open_key(
+        return decrypt_secret(
             lock_key,
-            Label.SUSPENDED_MATERIAL,
+            DomainSeparationLabel.SUSPENDED_MATERIAL,
             locked[:NONCE_BYTES],
             locked[NONCE_BYTES:],
             build_key_token_associated_data(key.metadata, version),
@@ -148,8 +152,8 @@ class DomainVault:
         self._randomness = randomness
         self._rsa_keys = rsa_keys
         self._hsm_keys = hsm_keys
-        self._suspended = SuspendedKeyTokenSealer(domain_keys, randomness)
-        self._handover = HandoverTokenSealer(domain_keys, randomness, self.decrypt_material, self._seal_key_token)
+        self._suspended = CipherForSuspendedKeys(domain_keys, randomness)
+        self._handover = KeyHandoverToOwner(domain_keys, randomness, self.decrypt_material, self._seal_key_token)
         self._customer_key = Secret.zeros(SYMMETRIC_KEY_BYTES)
         self._customer_key_view = self._customer_key.view
         self._tokens: OrderedDict[tuple[bytes, bytes], KeyTokenParts] = OrderedDict()
@@ -171,7 +175,7 @@ class DomainVault:
         return self._domain_keys.newest
 
     @property
-    def handover(self) -> HandoverTokenSealer:
+    def key_handover_service(self) -> KeyHandoverToOwner:
         """The component that hands a key's encrypted material over to its owner.
 
         The key is unusable until the owner returns that material.
@@ -181,9 +185,9 @@ class DomainVault:
     def clear_caches(self) -> None:
         """Clear all caches, because the domain keys changed."""
         self._tokens.clear()
-        self.discard_prepared_keys()
+        self.discard_cached_plaintext_keys()
 
-    def discard_prepared_keys(self) -> None:
+    def discard_cached_plaintext_keys(self) -> None:
         """Discard the decrypted keys and cipher state that were cached while handling the current message."""
         self._domain_keys.discard_prepared_keys()
         self._symmetric_keys.clear()
@@ -219,13 +223,13 @@ class DomainVault:
             return b"%b%b%b" % (
                 header,
                 nonce,
-                seal(prepared, Label.CUSTOMER_CIPHERTEXT, nonce, plaintext, associated_data),
+                seal(prepared, DomainSeparationLabel.CUSTOMER_CIPHERTEXT, nonce, plaintext, associated_data),
             )
 
         return encrypt
 
     @contextmanager
-    def reuse_derived_keys(self) -> Iterator[None]:
+    def cache_derived_keys_during_batch(self) -> Iterator[None]:
         """Within the ``with`` block, derive one encryption key per key version instead of one per ciphertext.
 
         Batch operations use this. The ciphertexts then have a newer format, so this has no effect until the upgrade
@@ -240,16 +244,19 @@ class DomainVault:
     def decrypt(self, key: VerifiedKeyRecord, blob: CiphertextBlob, encryption_context: Mapping[str, str]) -> bytearray:
         """Return the plaintext of a blob in a buffer that the caller wipes; raises SealError, RecordError."""
         plaintext = bytearray(max(0, len(blob.sealed) - OVERHEAD_BYTES))
-        prepared = self._get_symmetric_key(key, key.metadata.get_local_version_number(blob.version))
+        prepared = self._get_symmetric_key(key, key.metadata.map_key_version_to_this_region(blob.version))
         if blob.number is None:
-            opening = derive_message_key(prepared, Label.CUSTOMER_CIPHERTEXT, blob.nonce)
+            opening = derive_message_key(prepared, DomainSeparationLabel.CUSTOMER_CIPHERTEXT, blob.nonce)
         else:
             opening = self._message_keys.get((prepared, blob.nonce)) or self._message_keys.setdefault(
-                (prepared, blob.nonce), derive_message_key(prepared, Label.CIPHERTEXT_SERIES, blob.nonce)
+                (prepared, blob.nonce),
+                derive_message_key(prepared, DomainSeparationLabel.CIPHERTEXT_SERIES, blob.nonce),
             )
         # Authenticates the key id, version and encryption context, so a caller cannot decrypt under a context that a
         # policy allows but the ciphertext does not have.
-        open_into(opening, blob.sealed, blob.build_aad(encryption_context), memoryview(plaintext), blob.number or 0)
+        decrypt_into_buffer(
+            opening, blob.sealed, blob.build_aad(encryption_context), memoryview(plaintext), blob.number or 0
+        )
         return plaintext
 
     def generate_random(self, size: int) -> bytearray:
@@ -259,7 +266,7 @@ class DomainVault:
         self._discard_nonces()
         return fresh
 
-    def generate_key_token(self, metadata: KeyMetadata, version: int) -> vault.NewKeyToken:
+    def generate_encrypted_key_material(self, metadata: KeyMetadata, version: int) -> vault.NewEncryptedKeyMaterial:
         """Generate the material of a key version, and return it encrypted under the domain key."""
         if metadata.is_in_domain_hsms:
             return self._hsm_keys.generate(metadata, version)
@@ -268,7 +275,7 @@ class DomainVault:
                 metadata, version, _add_material_id_and_public_key(metadata.spec, metadata.key_id, secret)
             )
 
-    def generate_wrapping_key(self, metadata: KeyMetadata, claims: ImportClaims) -> vault.WrappingKey:
+    def generate_wrapping_key(self, metadata: KeyMetadata, claims: KeyImportParameters) -> vault.WrappingKey:
         """Generate an RSA wrapping key for importing key material, and return its public key and import token.
 
         The import token is valid only for this KMS key and the import parameters in ``claims``.
@@ -287,7 +294,7 @@ class DomainVault:
         Does not check the expiry.
         """
         binding = import_token.build_import_associated_data(metadata.account, metadata.region, metadata.key_id)
-        with self._domain_keys.open(SealedContentType.IMPORT_TOKEN, token, binding) as packed:
+        with self._domain_keys.decrypt_sealed_object(SealedContentType.IMPORT_TOKEN, token, binding) as packed:
             claims, private_key = import_token.parse_content(packed.view)
             taken = Secret.zeros(len(private_key))
             taken.view[:] = private_key
@@ -325,15 +332,21 @@ class DomainVault:
         """
         try:
             domain_key, nonce, sealed, aad = _parse_token(key, version, key.get_token(version))
-            return open_key(self._domain_keys.get_prepared_key(domain_key), Label.KEY_TOKEN, nonce, sealed, aad)
+            return decrypt_secret(
+                self._domain_keys.get_key_for_derivation(domain_key),
+                DomainSeparationLabel.KEY_TOKEN,
+                nonce,
+                sealed,
+                aad,
+            )
         except (FormatError, SealError) as error:
             raise RecordError("the key token does not open for this key") from error
 
     def seal_material(
         self, metadata: KeyMetadata, version: int, material: vault.PlaintextMaterial
-    ) -> vault.NewKeyToken:
+    ) -> vault.NewEncryptedKeyMaterial:
         """Encrypt a version's material under the newest domain key, and return the resulting key token."""
-        return vault.NewKeyToken(
+        return vault.NewEncryptedKeyMaterial(
             self._seal_key_token(metadata, version, material.secret), material.id, material.public_key
         )
 
@@ -378,7 +391,7 @@ class DomainVault:
 
         Raises NeedsHigherLevel if it has not, and NotReady if the module does not know the permitted level yet.
         """
-        self.permitted_level.require(level)
+        self.permitted_level.require_at_least(level)
 
     def seal_metadata(self, written: bytes) -> vault.SealedKeyMetadata:
         """Return the metadata record, sealed under the newest domain key."""
@@ -389,14 +402,14 @@ class DomainVault:
         """Return the metadata record; raises RecordError if it does not open."""
         try:
             envelope = Envelope.decode(sealed, SealedContentType.KEY_HEAD)
-            key = self._domain_keys.get_prepared_key(envelope.domain_key)
-            return unseal(key, Label.KEY_HEAD, envelope.nonce, envelope.sealed, envelope.build_aad(b""))
+            key = self._domain_keys.get_key_for_derivation(envelope.domain_key)
+            return unseal(key, DomainSeparationLabel.KEY_HEAD, envelope.nonce, envelope.sealed, envelope.build_aad(b""))
         except (FormatError, SealError) as error:
             raise RecordError("the metadata record does not open") from error
 
     def open_record(self, record: KeyRecord) -> VerifiedKeyRecord:
         """Decrypt and verify a key record; raises RecordError if that fails, or its parts do not belong together."""
-        return open_record(self.open_metadata(record.head), record)
+        return verify_key_record(self.open_metadata(record.head), record)
 
     def rewrap_token(self, key: VerifiedKeyRecord, version: int) -> KeyTokenChange:
         """Re-encrypt a version's material under the newest domain key; raises RecordError."""
@@ -406,7 +419,7 @@ class DomainVault:
         return (
             self._hsm_keys.rewrap(key, version)
             if key.metadata.is_in_domain_hsms
-            else self._reseal_as_version(key, version, version)
+            else self._reencrypt_material_for_new_version(key, version, version)
         )
 
     def suspend(self, key: VerifiedKeyRecord, public_key: bytes) -> vault.SuspendedMaterial:
@@ -418,7 +431,7 @@ class DomainVault:
         lock_key, lock = wrapping.generate_suspension_key(public_key, self._randomness)
         tokens = []
         with lock_key:
-            prepared = prepare_key(lock_key.view)
+            prepared = prepare_key_for_derivation(lock_key.view)
             for version in filter(_has_material, key.metadata.versions):
                 with self.decrypt_material(key, version.number) as material:
                     tokens.append(self._suspended.seal(key.metadata, version.number, prepared, material))
@@ -433,12 +446,12 @@ class DomainVault:
             private_key, suspended.lock, suspended.holder, self._rsa_keys.validate_key
         )
 
-    def reinstate(self, key: VerifiedKeyRecord, lock_key: Secret) -> tuple[KeyTokenChange, ...]:
+    def reinstate_suspended_key(self, key: VerifiedKeyRecord, lock_key: Secret) -> tuple[KeyTokenChange, ...]:
         """Remove the owner's encryption layer from every version of a suspended key, and return the new key tokens.
 
         Raises SealError, RecordError.
         """
-        prepared = prepare_key(lock_key.view)
+        prepared = prepare_key_for_derivation(lock_key.view)
         tokens = []
         for version in filter(_has_material, key.metadata.versions):
             with self._suspended.open(key, version.number, prepared) as material:
@@ -447,7 +460,7 @@ class DomainVault:
 
     def promote_pending_material(self, key: VerifiedKeyRecord, version: int) -> KeyTokenChange:
         """Re-encrypt key material that awaits rotation, so that it becomes this key version; raises RecordError."""
-        return self._reseal_as_version(key, PENDING_VERSION_NUMBER, version)
+        return self._reencrypt_material_for_new_version(key, PENDING_VERSION_NUMBER, version)
 
     def _discard_nonces(self) -> None:
         """Discard the nonces drawn in advance, before a freshly generated secret is encrypted.
@@ -462,12 +475,14 @@ class DomainVault:
     def _next_nonce(self) -> bytes:
         """Return a random nonce. Nonces are drawn in growing batches, because each draw is a system call."""
         if not self._nonces:
-            drawn = self._randomness.token(NONCE_BYTES * self._nonces_per_draw)
+            drawn = self._randomness.generate_bytes(NONCE_BYTES * self._nonces_per_draw)
             self._nonces = [drawn[start : start + NONCE_BYTES] for start in range(0, len(drawn), NONCE_BYTES)]
             self._nonces_per_draw = min(4 * self._nonces_per_draw, _MAX_NONCES_PER_RANDOM_READ)
         return self._nonces.pop()
 
-    def _reseal_as_version(self, key: VerifiedKeyRecord, version: int, new_version: int) -> KeyTokenChange:
+    def _reencrypt_material_for_new_version(
+        self, key: VerifiedKeyRecord, version: int, new_version: int
+    ) -> KeyTokenChange:
         # Bypass the cache: a rotation reads each token once, and would evict those in use.
         with self.decrypt_material(key, version) as material:
             return self._seal_key_token(key.metadata, new_version, material)
@@ -533,13 +548,15 @@ class DomainVault:
             domain_key, nonce, sealed, aad = self._tokens.get(cache_key) or self._parse_and_cache_token(
                 key, version, cache_key
             )
-            open_into(
-                derive_message_key(self._domain_keys.get_prepared_key(domain_key), Label.KEY_TOKEN, nonce),
+            decrypt_into_buffer(
+                derive_message_key(
+                    self._domain_keys.get_key_for_derivation(domain_key), DomainSeparationLabel.KEY_TOKEN, nonce
+                ),
                 sealed,
                 aad,
                 material,
             )
-            return prepare_key(material)
+            return prepare_key_for_derivation(material)
         except (FormatError, SealError) as error:
             raise RecordError("the key token does not open for this key") from error
         finally:

@@ -8,13 +8,13 @@ from keystead.core.protocols.module_session.messages import (
     UNSOLICITED_CALL_NUMBER,
     Attach,
     AttachResponse,
-    Call,
     Negotiate,
+    NumberedRequest,
     decode_call,
     encode_reply,
 )
 from keystead.core.protocols.module_session.operator_connection import (
-    FrameResponseEvent,
+    DecryptedResponseEvent,
     OperatorSideConnection,
     ReplyEvent,
 )
@@ -49,7 +49,7 @@ class Peers:
             self.domain.domain,
             wire.far.greeting,
             RecipientKey.generate(self.randomness),
-            self.randomness.token(16),
+            self.randomness.generate_bytes(16),
             self.clock.time,
         )
 
@@ -57,12 +57,12 @@ class Peers:
         """Return a session that was negotiated on this connection."""
         offered = self.offer(wire)
         answer = wire.module.negotiate(Negotiate(offered.hello), wire.far.greeting)
-        return offered.verify_accept(answer.accept, self.members, self.clock.time)
+        return offered.verify_response(answer.accept, self.members, self.clock.time)
 
     def attached(self, module: SessionModule | None = None, session: Session | None = None) -> "Wire":
         """Return a connection with an attached session."""
         wire = self.connect(module)
-        wire.attach(session or self.negotiate(wire), self.randomness.token(16))
+        wire.attach(session or self.negotiate(wire), self.randomness.generate_bytes(16))
         return wire
 
 
@@ -83,17 +83,17 @@ class Wire:
     def attach(self, session: Session, client_nonce: bytes) -> None:
         """Attach the session at both ends."""
         self.session, self.client_nonce = session, client_nonce
-        call = decode_call(self.near.attach(session, client_nonce))
+        call = decode_call(self.near.attach_session(session, client_nonce))
         assert isinstance(call.request, Attach)
         answer = self.answer_attach(call)
         heard = self.near.receive(encode_reply(call.number, answer))
         assert heard == ReplyEvent(answer)
 
-    def answer_attach(self, call: Call) -> AttachResponse:
+    def answer_attach(self, call: NumberedRequest) -> AttachResponse:
         """Respond to Attach as the module does."""
         assert isinstance(call.request, Attach)
         owner, key = self.module.opened(call.request.operator_key_token)
-        return self.far.attach(call.request, owner, key, self.module.domain.clock.now())
+        return self.far.attach_session(call.request, owner, key, self.module.domain.clock.now())
 
     def request(self, content: bytes) -> bytes:
         """Return the request as the module decrypts it."""
@@ -107,5 +107,5 @@ class Wire:
     def respond(self, content: bytes) -> bytes:
         """Return the response as the operator decrypts it."""
         heard = self.near.receive(self.tamper(self.far.seal(content)))
-        assert isinstance(heard, FrameResponseEvent)
+        assert isinstance(heard, DecryptedResponseEvent)
         return bytes(heard.content)

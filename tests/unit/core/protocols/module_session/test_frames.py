@@ -18,7 +18,7 @@ from keystead.core.protocols.module_session.frame import (
     ConnectionIdentity,
     Direction,
     FrameSender,
-    create_module_endpoint,
+    create_server_endpoint,
 )
 from keystead.core.protocols.module_session.messages import (
     UNSOLICITED_CALL_NUMBER,
@@ -80,12 +80,12 @@ def test_a_module_needs_only_the_operator_s_messages() -> None:
     peers = Peers()
     wire = peers.connect()
     session = peers.negotiate(wire)
-    attach = decode_call(wire.near.attach(session, bytes(16)))
+    attach = decode_call(wire.near.attach_session(session, bytes(16)))
     assert isinstance(attach.request, Attach)
     owner, key = peers.modules[1].opened(attach.request.operator_key_token)
     wire.near.receive(encode_reply(attach.number, AttachResponse(owner.expires)))
     frame = wire.near.seal(b"request")
-    far = create_module_endpoint(key, ConnectionIdentity.from_greeting(wire.far.greeting, attach.request.client_nonce))
+    far = create_server_endpoint(key, ConnectionIdentity.from_greeting(wire.far.greeting, attach.request.client_nonce))
     assert far.receiver.open(frame) == b"request"
 
 
@@ -157,7 +157,7 @@ def _under_another_session(wire: Wire) -> None:
     greeting = wire.far.greeting
     near = OperatorSideConnection()
     near.receive(encode_reply(UNSOLICITED_CALL_NUMBER, greeting))
-    call = decode_call(near.attach(other, wire.client_nonce))
+    call = decode_call(near.attach_session(other, wire.client_nonce))
     near.receive(encode_reply(call.number, AttachResponse(other.expires)))
     wire.deliver(near.seal(b"same place, other key"))
 
@@ -248,7 +248,7 @@ def test_a_refused_frame_does_not_change_the_receiver() -> None:
     forged = true[:-1] + bytes((true[-1] ^ 1,))
     with pytest.raises(ForgedFrame):
         wire.near.receive(forged)
-    assert wire.near.receive(true) == operator_connection.FrameResponseEvent(bytearray(b"true"))
+    assert wire.near.receive(true) == operator_connection.DecryptedResponseEvent(bytearray(b"true"))
 
 
 def test_a_session_of_another_operator_is_refused() -> None:
@@ -259,7 +259,7 @@ def test_a_session_of_another_operator_is_refused() -> None:
     owner, key = wire.module.opened(session.operator_key_token)
     stranger = Attach(OperatorId(bytes(16)), session.operator_key_token, bytes(16))
     with pytest.raises(WrongOperator):
-        wire.far.attach(stranger, owner, key, peers.clock.time)
+        wire.far.attach_session(stranger, owner, key, peers.clock.time)
     wire.attach(session, bytes(16))
 
 
@@ -288,9 +288,9 @@ def test_a_connection_is_attached_once() -> None:
     again = Attach(wire.session.operator, wire.session.operator_key_token, bytes(16))
     owner, key = wire.module.opened(wire.session.operator_key_token)
     with pytest.raises(AlreadyAttached):
-        wire.far.attach(again, owner, key, peers.clock.time)
+        wire.far.attach_session(again, owner, key, peers.clock.time)
     with pytest.raises(FormatError):
-        wire.near.attach(wire.session, bytes(16))
+        wire.near.attach_session(wire.session, bytes(16))
 
 
 def test_a_frame_before_the_attach_is_refused_at_both_ends() -> None:
@@ -401,11 +401,11 @@ def test_a_refused_attach_leaves_the_connection_greeted() -> None:
     peers = Peers()
     wire = peers.connect()
     session = peers.negotiate(wire)
-    call = decode_call(wire.near.attach(session, bytes(16)))
+    call = decode_call(wire.near.attach_session(session, bytes(16)))
     _carries_no_frame(wire.near)
     wire.near.receive(encode_reply(call.number, ErrorResponse(SessionExpired.number, "")))
     _carries_no_frame(wire.near)
-    assert wire.near.state is operator_connection.OperatorConnectionState.GREETED
+    assert wire.near.state is operator_connection.ClientConnectionState.GREETED
     wire.attach(session, bytes(16))
 
 
@@ -424,23 +424,23 @@ def test_unexpected_answers_violate_the_protocol() -> None:
 def test_nothing_is_attached_before_the_greeting() -> None:
     """The greeting has half of the connection's identity."""
     with pytest.raises(FormatError):
-        OperatorSideConnection().attach(SESSION, bytes(16))
+        OperatorSideConnection().attach_session(SESSION, bytes(16))
 
 
 def test_every_state_can_end() -> None:
     """A connection can be lost in any state, and stays closed."""
     for far in connection.ConnectionState:
         assert connection.TRANSITIONS[far, connection.ConnectionTransition.END] is connection.ConnectionState.CLOSED
-    for near in operator_connection.OperatorConnectionState:
+    for near in operator_connection.ClientConnectionState:
         assert (
-            operator_connection.TRANSITIONS[near, operator_connection.OperatorConnectionEvent.END]
-            is operator_connection.OperatorConnectionState.CLOSED
+            operator_connection.TRANSITIONS[near, operator_connection.ClientConnectionTransition.END]
+            is operator_connection.ClientConnectionState.CLOSED
         )
     out_of_far = {after for (state, _), after in connection.TRANSITIONS.items() if state.value == "closed"}
     out_of_near = {after for (state, _), after in operator_connection.TRANSITIONS.items() if state.value == "closed"}
     assert (out_of_far, out_of_near) == (
         {connection.ConnectionState.CLOSED},
-        {operator_connection.OperatorConnectionState.CLOSED},
+        {operator_connection.ClientConnectionState.CLOSED},
     )
 
 

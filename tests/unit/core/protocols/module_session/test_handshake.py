@@ -67,7 +67,7 @@ def test_the_repr_of_a_session_has_no_secret() -> None:
 def test_a_session_is_renewed_after_two_thirds_of_its_lifetime() -> None:
     """Before it expires."""
     session = PEERS.negotiate(PEERS.connect())
-    assert session.renew_at == NOW + PEERS.domain.lifetime * 2 // 3
+    assert session.renewal_time == NOW + PEERS.domain.lifetime * 2 // 3
 
 
 def test_no_hello_without_a_domain() -> None:
@@ -153,7 +153,7 @@ def _accept(wire: Wire, offered: PendingHandshake) -> bytes:
 
 
 def _session(offered: PendingHandshake, accept: bytes, now: int = NOW) -> Session:
-    return offered.verify_accept(accept, PEERS.members, now)
+    return offered.verify_response(accept, PEERS.members, now)
 
 
 def test_an_accept_of_a_non_member_is_refused() -> None:
@@ -162,7 +162,7 @@ def test_an_accept_of_a_non_member_is_refused() -> None:
     offered = PEERS.offer(wire)
     accept = _accept(wire, offered)
     with pytest.raises(NotAMember):
-        offered.verify_accept(accept, {}, NOW)
+        offered.verify_response(accept, {}, NOW)
 
 
 def test_an_accept_signed_by_another_member_is_refused() -> None:
@@ -228,7 +228,7 @@ def test_a_hello_with_an_invalid_public_key_is_refused() -> None:
     """The module cannot seal to it."""
     wire = PEERS.connect()
     ephemeral = RecipientKey.generate(PEERS.randomness)
-    ephemeral.public = b"no key"
+    ephemeral.public_key = b"no key"
     identity = PEERS.domain.identity
     offered = create_hello(
         identity.key, identity.operator, PEERS.domain.domain, wire.far.greeting, ephemeral, bytes(16), NOW

@@ -28,7 +28,7 @@ def printed(title: str, transitions: Mapping[tuple[State, Event], State], events
 @pytest.mark.parametrize(
     "table",
     [
-        printed("Operator's end", operator_connection.TRANSITIONS, operator_connection.OperatorConnectionEvent),
+        printed("Operator's end", operator_connection.TRANSITIONS, operator_connection.ClientConnectionTransition),
         printed("Module's end", connection.TRANSITIONS, connection.ConnectionTransition),
     ],
     ids=["operator", "module"],

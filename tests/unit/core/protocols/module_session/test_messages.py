@@ -7,10 +7,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from keystead.core.domain.release import AbandonmentProof
+from keystead.core.domain.release import ProofOfAbandonedDomainToken
 from keystead.core.domain.state import RootSecretStorageKind
 from keystead.core.keys.record import AliasChange, KeyChange, KeyRecord, KeyTokenChange, KeyTransaction
-from keystead.core.protocols.key_store_requests import KeyBinding
+from keystead.core.protocols.key_store_requests import BackingKeyMapping
 from keystead.core.protocols.module_session import messages, work
 from keystead.core.protocols.module_session.messages import (
     AbandonConfirmationResponse,
@@ -71,7 +71,7 @@ from keystead.core.protocols.module_session.messages import (
 )
 from keystead.core.protocols.module_session.work import (
     MAX_ITEMS_PER_FRAME,
-    MAX_KEY_STORE_REQUESTS,
+    MAX_KEY_STORE_CALLS_PER_REQUEST,
     EncodedWorkItem,
     RequestFrame,
     ResponseFrame,
@@ -86,7 +86,7 @@ REQUESTS: list[Request] = [
     SignGenesis(b"document"),
     Propose(b"approved"),
     PromiseSuccessor(b"token"),
-    PromiseSuccessor(b"token", AbandonmentProof(b"other token", b"approved", (b"release",))),
+    PromiseSuccessor(b"token", ProofOfAbandonedDomainToken(b"other token", b"approved", (b"release",))),
     ReleaseSuccessor(b"approved"),
     MakeOffer(),
     AttestDestruction(),
@@ -103,7 +103,9 @@ REQUESTS: list[Request] = [
     FindPendingReplication((b"head", b"other")),
     WriteReplication(KeyRecord(b"head", {1: b"token"}, {"policy": b"{}"})),
     ApplyReplication(b"letter", KeyRecord(b"head", {1: b"token"}, {"policy": b"{}"})),
-    ReportBoundKeys(((KeyBinding("arn", "cks-1", "payments"), b"head"), (KeyBinding("arn", "cks-1", "other"), b""))),
+    ReportBoundKeys(
+        ((BackingKeyMapping("arn", "cks-1", "payments"), b"head"), (BackingKeyMapping("arn", "cks-1", "other"), b""))
+    ),
     FindDamage(KeyRecord(b"head", {1: b"token"}, {})),
     DiscardDamage(b"approved", "arn", KeyRecord(b"head", {1: b"token"}, {})),
     UseFormatLevel(2),
@@ -178,13 +180,13 @@ OUTCOMES = ResponseFrame(
 @pytest.mark.parametrize("request_", REQUESTS, ids=lambda value: type(value).__name__)
 def test_calls_round_trip(request_: Request) -> None:
     """Decoding returns the encoded call."""
-    assert messages.decode_call(messages.encode_call(7, request_)) == messages.Call(7, request_)
+    assert messages.decode_call(messages.encode_call(7, request_)) == messages.NumberedRequest(7, request_)
 
 
 @pytest.mark.parametrize("answer", ANSWERS, ids=lambda value: type(value).__name__)
 def test_replies_round_trip(answer: Response) -> None:
     """Decoding returns the encoded reply."""
-    assert messages.decode_reply(messages.encode_reply(7, answer)) == messages.Reply(7, answer)
+    assert messages.decode_reply(messages.encode_reply(7, answer)) == messages.NumberedResponse(7, answer)
 
 
 def test_every_message_is_tested() -> None:
@@ -339,7 +341,11 @@ def test_secret_bodies_are_encoded_like_others(bodies: list[tuple[int, bool]]) -
         RequestFrame(
             (b"voucher",),
             (),
-            (EncodedWorkItem(b"proof", 0, b"body", (), key_store_responses=(b"",) * (MAX_KEY_STORE_REQUESTS + 1)),),
+            (
+                EncodedWorkItem(
+                    b"proof", 0, b"body", (), key_store_responses=(b"",) * (MAX_KEY_STORE_CALLS_PER_REQUEST + 1)
+                ),
+            ),
         ),
     ],
     ids=[

@@ -1,7 +1,7 @@
 """Forms of requests: how much of what came before is remembered."""
 
 from keystead.core.protocols.sigv4.canonical import SignedRequest
-from keystead.core.protocols.sigv4.verification import MAX_CACHED_TEMPLATES, RequestTemplateCache
+from keystead.core.protocols.sigv4.verification import MAX_CACHED_CANONICAL_REQUESTS, RequestTemplateCache
 
 REGION = "eu-central-1"
 NAMES = "host;x-amz-date;x-amz-target"
@@ -22,7 +22,7 @@ def test_strangers_fill_no_memory() -> None:
     """However many access keys are claimed, and however much is sent, little is remembered, and all is recognized."""
     forms = RequestTemplateCache(frozenset({REGION}))
     known = vars(forms)["_cache"]
-    for number in range(MAX_CACHED_TEMPLATES + 10):
+    for number in range(MAX_CACHED_CANONICAL_REQUESTS + 10):
         assert recognized(forms, f"AKIA{number:016}") == f"AKIA{number:016}"
     assert len(known) == 10
     assert recognized(forms, "AKIAEXAMPLEEXAMPLE22", b"x" * 2_000) == "AKIAEXAMPLEEXAMPLE22"

@@ -62,7 +62,7 @@ def test_the_rate_covers_the_last_second() -> None:
         pace.remaining_keys = 150
         rates = []
         for _ in range(4):
-            pace.count_rewrapped(50)
+            pace.record_rewrapped_keys(50)
             rates.append(pace.rate)
             await asyncio.sleep(0.6)
         await asyncio.sleep(2)

@@ -41,7 +41,7 @@ async def stored(writer: Slow, pages: int) -> None:
         tasks.create_task(storing.run())
         for _ in range(pages):
             await storing.put(PAGE)
-        await storing.end()
+        await storing.signal_end_of_input()
 
 
 def test_waiting_pages_are_stored_together() -> None:

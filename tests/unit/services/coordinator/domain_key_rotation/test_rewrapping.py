@@ -8,7 +8,7 @@ import pytest
 from keystead.core.domain_key_rotation.repository import KeyToRewrap, RemainingKeyCounts, RewrapOutcome, RewrapResult
 from keystead.core.keys.record import KeyChange
 from keystead.core.protocols.module_session.rewrapping import (
-    RewrappedKey,
+    KeyRewrapResult,
     WrappedKeyRecord,
     decode_rewrap_request,
     encode_rewrap_response,
@@ -16,19 +16,19 @@ from keystead.core.protocols.module_session.rewrapping import (
 from keystead.errors import ConflictError, FormatError, RecordError
 from keystead.identifiers import AccountId, DomainKeyId, KeyId, Region
 from keystead.primitives.digest import sha256
+from keystead.services.coordinator.domain_key_rotation.rewrapping import KEYS_PER_BATCH_WHILE_BUSY as PAGE
 from keystead.services.coordinator.domain_key_rotation.rewrapping import (
-    IDLE_THRESHOLD_SECONDS,
     KEYS_PER_BATCH_WHILE_IDLE,
     KEYS_PER_LISTING,
+    SECONDS_UNTIL_MODULES_COUNT_AS_IDLE,
     Rewrapper,
     RewrapRateLimiter,
 )
-from keystead.services.coordinator.domain_key_rotation.rewrapping import KEYS_PER_BATCH_WHILE_BUSY as PAGE
 from tests.simulators.loop import SimLoop, simulate
 from tests.simulators.simulated_host import SettableClock, SimClock
 
 OLD, NEW = DomainKeyId(bytes(16)), DomainKeyId(b"n" * 16)
-Answer = Callable[[tuple[WrappedKeyRecord, ...]], Sequence[RewrappedKey]]
+Answer = Callable[[tuple[WrappedKeyRecord, ...]], Sequence[KeyRewrapResult]]
 
 
 class FakeRepository:
@@ -72,21 +72,21 @@ class FakeFrameClient:
     def __init__(self, answer: Answer) -> None:
         self.answer = answer
 
-    async def exchange(self, content: bytes) -> bytes:
+    async def send_to_any_module(self, content: bytes) -> bytes:
         """Answer a frame."""
         await asyncio.sleep(0)
         return encode_rewrap_response(tuple(self.answer(decode_rewrap_request(content).records)), 0)
 
 
-def sealed(resting: WrappedKeyRecord) -> RewrappedKey:
+def sealed(resting: WrappedKeyRecord) -> KeyRewrapResult:
     """Return the answer of an honest module."""
     number = int(resting.head.removeprefix(b"head "))
     key = KeyId(f"key-{number:06}")
     owner = (AccountId("111122223333"), Region("eu-central-1"))
-    return RewrappedKey(KeyChange(key, *owner, sha256(resting.head), b"new " + resting.head, NEW))
+    return KeyRewrapResult(KeyChange(key, *owner, sha256(resting.head), b"new " + resting.head, NEW))
 
 
-def honest(records: tuple[WrappedKeyRecord, ...]) -> list[RewrappedKey]:
+def honest(records: tuple[WrappedKeyRecord, ...]) -> list[KeyRewrapResult]:
     """Answer honestly."""
     return [sealed(one) for one in records]
 
@@ -118,7 +118,7 @@ def test_a_pass_rewraps_every_key(keys: int) -> None:
 def test_refused_records_are_counted_and_skipped() -> None:
     """All others are rewrapped."""
     repository = FakeRepository(PAGE)
-    refusal = RewrappedKey(refusal_number=RecordError.number)
+    refusal = KeyRewrapResult(refusal_number=RecordError.number)
     rewrapping = passed(repository, lambda records: [refusal, *honest(records[1:])])
     assert (len(repository.waiting), rewrapping.rejected_count) == (1, 1)
     assert not asyncio.run(rewrapping.is_complete((OLD,)))
@@ -127,7 +127,7 @@ def test_refused_records_are_counted_and_skipped() -> None:
 def test_keys_left_behind_count_as_done() -> None:
     """A key marked for shredding is unchanged, but not refused."""
     repository = FakeRepository(PAGE)
-    left = RewrappedKey(left_behind=True)
+    left = KeyRewrapResult(left_behind=True)
     assert passed(repository, lambda records: [left, *honest(records[1:])]).rejected_count == 0
     assert repository.waiting == {}
 
@@ -200,7 +200,7 @@ class Timed:
         """Return how many customers' requests a module executed before a frame."""
         return self.meanwhile
 
-    async def exchange(self, content: bytes) -> bytes:
+    async def send_to_any_module(self, content: bytes) -> bytes:
         """Answer after a delay."""
         frame = len(self.asked)
         self.asked.append(asyncio.get_running_loop().time())
@@ -250,10 +250,10 @@ def test_frames_grow_while_modules_are_idle() -> None:
     """They are large after a second without customers, and small again after the next request."""
 
     class Noting(Timed):
-        async def exchange(self, content: bytes) -> bytes:
+        async def send_to_any_module(self, content: bytes) -> bytes:
             sizes.append((asyncio.get_running_loop().time() - begun[0], len(decode_rewrap_request(content).records)))
             self.meanwhile = 1 if len(sizes) == comes else 0
-            return await super().exchange(content)
+            return await super().send_to_any_module(content)
 
     async def scenario() -> None:
         loop = asyncio.get_running_loop()
@@ -270,6 +270,6 @@ def test_frames_grow_while_modules_are_idle() -> None:
     comes = 110
     simulate(scenario, 1)
     under_way = 3  # pages that were made before it was known
-    assert max(size for when, size in sizes if when < IDLE_THRESHOLD_SECONDS) == PAGE
+    assert max(size for when, size in sizes if when < SECONDS_UNTIL_MODULES_COUNT_AS_IDLE) == PAGE
     assert max(size for _, size in sizes[comes - 5 : comes]) == KEYS_PER_BATCH_WHILE_IDLE
     assert max(size for _, size in sizes[comes + under_way :]) == PAGE

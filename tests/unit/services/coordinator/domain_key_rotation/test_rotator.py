@@ -9,9 +9,9 @@ from msgspec.structs import replace
 from keystead.core.domain.change_request import (
     AddDomainKey,
     AddOperator,
-    ChangeRules,
     DomainChange,
     DropDomainKey,
+    ReplaceQuorumRules,
     RetireDomainKey,
 )
 from keystead.core.domain.quorum import OperatorThreshold, QuorumRules
@@ -30,7 +30,7 @@ from keystead.errors import DropDenied, RotationDenied, WrongDomain
 from keystead.identifiers import DomainId, DomainKeyId, KeyId
 from keystead.primitives.digest import sha256
 from keystead.primitives.openssh import OperatorKey
-from keystead.services.coordinator.domain_key_rotation.orders import RotationHandler
+from keystead.services.coordinator.domain_key_rotation.orders import RotationCommandHandler
 from keystead.services.coordinator.domain_key_rotation.rewrapping import KEYS_PER_BATCH_WHILE_BUSY
 from keystead.services.coordinator.domain_key_rotation.rotator import POLL_INTERVAL_SECONDS
 from keystead.transport.modules.session_keeper import OperatorIdentity
@@ -45,7 +45,9 @@ from tests.simulators.simulated_host import SeededRandomness
 class Rotating:
     """A coordinator with rotations, and an officer who signs orders."""
 
-    def __init__(self, world: CoordinationWorld, kept: MemoryRotationRepository, handler: RotationHandler) -> None:
+    def __init__(
+        self, world: CoordinationWorld, kept: MemoryRotationRepository, handler: RotationCommandHandler
+    ) -> None:
         self.world = world
         self.kept = kept
         self.handler = handler
@@ -135,10 +137,10 @@ async def rotating(world: CoordinationWorld, *, alone: bool = False) -> Rotating
 async def governing(world: CoordinationWorld) -> OperatorIdentity:
     """Return a new operator that may carry, and may change the domain alone, like the officer."""
     key = OperatorKey.generate(world.domain.randomness, "machine")
-    machine = Operator.from_public_key("machine", key.public, frozenset({Permission.GOVERN, Permission.CARRY}))
+    machine = Operator.from_public_key("machine", key.public_key, frozenset({Permission.GOVERN, Permission.CARRY}))
     either = tuple(sorted((machine.id, world.domain.operators["officer"].id)))
     await world.install(world.request(AddOperator(machine)))
-    await world.install(world.request(ChangeRules(QuorumRules(OperatorThreshold(1, either)))))
+    await world.install(world.request(ReplaceQuorumRules(QuorumRules(OperatorThreshold(1, either)))))
     return OperatorIdentity(operator=machine.id, key=key)
 
 

@@ -4,11 +4,11 @@ import asyncio
 
 import pytest
 
-from keystead.core.domain.change_request import AddDomainKey, AddOperator, ChangeRules, RemoveMember
+from keystead.core.domain.change_request import AddDomainKey, AddOperator, RemoveMember, ReplaceQuorumRules
 from keystead.core.domain.installation import SubmissionDecision
 from keystead.core.domain.quorum import OperatorThreshold, QuorumRules
 from keystead.core.domain.state import Operator, Permission
-from keystead.core.protocols.coordination import InstallTokenRequest, sign_install_token_request
+from keystead.core.protocols.coordination import InstallDomainTokenRequest, sign_request_to_install_token
 from keystead.errors import (
     FormatError,
     InstallationDenied,
@@ -53,7 +53,7 @@ def test_the_repository_has_submitter_decision_and_installations() -> None:
     async def scenario(world: CoordinationWorld) -> None:
         await world.start_coordinator()
         await world.install(world.request(by="carrier"))
-        (kept,) = await world.tokens.list_accepted()
+        (kept,) = await world.tokens.list_accepted_domain_tokens()
         (submission,) = world.tokens.submissions.values()
         assert kept.submitter == submission.submitter == world.domain.operators["carrier"].id
         assert submission.decision is SubmissionDecision.ACCEPTED
@@ -195,7 +195,7 @@ def test_a_token_that_does_not_follow_is_denied() -> None:
         foreign = elsewhere.propose(AddDomainKey())
         officer = world.domain.operators["officer"].id
         with pytest.raises(InstallationDenied, match="does not follow"):
-            await world.install(sign_install_token_request(foreign, officer, world.domain.keys["officer"]))
+            await world.install(sign_request_to_install_token(foreign, officer, world.domain.keys["officer"]))
         assert world.versions == [1, 1]
 
     run_coordination_scenario(scenario)
@@ -209,13 +209,15 @@ def test_only_operators_that_may_govern_or_carry_can_submit() -> None:
         domain = world.domain
         token, officer = world.request().token, domain.operators["officer"]
         with pytest.raises(UnknownOperator):
-            await world.install(sign_install_token_request(token, type(officer.id)(bytes(16)), domain.keys["officer"]))
+            await world.install(
+                sign_request_to_install_token(token, type(officer.id)(bytes(16)), domain.keys["officer"])
+            )
         with pytest.raises(NotPermitted):
             await world.install(world.request(by="front-end"))
         with pytest.raises(SignatureError):
-            await world.install(InstallTokenRequest(world.request().token, officer.id, world.request().signature))
+            await world.install(InstallDomainTokenRequest(world.request().token, officer.id, world.request().signature))
         with pytest.raises(FormatError):
-            await world.install(sign_install_token_request(b"no token", officer.id, domain.keys["officer"]))
+            await world.install(sign_request_to_install_token(b"no token", officer.id, domain.keys["officer"]))
         assert not world.tokens.submissions
 
     run_coordination_scenario(scenario)
@@ -251,7 +253,7 @@ def test_one_of_two_competing_coordinators_wins(seed: int) -> None:
         assert [type(one) for one in lost] == [InstallationDenied]
         assert {host.module.membership.installed_domain.hash for host in world.hosts} == {won[0].token_hash}
         await world.until(lambda: len(world.published) == 1)
-        assert len(await world.tokens.list_accepted()) == 1
+        assert len(await world.tokens.list_accepted_domain_tokens()) == 1
 
     run_coordination_scenario(scenario, seed)
 
@@ -330,10 +332,10 @@ def test_operators_and_rules_are_changed_in_the_same_way() -> None:
     async def scenario(world: CoordinationWorld) -> None:
         await world.start_coordinator()
         key = OperatorKey.generate(world.domain.randomness, "auditor")
-        auditor = Operator.from_public_key("auditor", key.public, frozenset({Permission.GOVERN}))
+        auditor = Operator.from_public_key("auditor", key.public_key, frozenset({Permission.GOVERN}))
         await world.install(world.request(AddOperator(auditor)))
         either = tuple(sorted((auditor.id, world.domain.operators["officer"].id)))
-        await world.install(world.request(ChangeRules(QuorumRules(OperatorThreshold(1, either)))))
+        await world.install(world.request(ReplaceQuorumRules(QuorumRules(OperatorThreshold(1, either)))))
         states = [host.module.membership.installed_domain.state for host in world.hosts]
         assert [state.find_operator(auditor.id) for state in states] == [auditor] * len(states)
         assert [state.rules for state in states] == [QuorumRules(OperatorThreshold(1, either))] * len(states)

@@ -11,10 +11,10 @@ from keystead.identifiers import DomainId, ModuleId
 from keystead.services.coordinator.installation.delay_monitor import (
     DELAY_ENDED_EVENT,
     DELAYED_EVENT,
-    DelayMonitor,
-    InstallationDelayNotice,
-    find_delay,
-    has_notice_changed,
+    OverdueDomainChangeMonitor,
+    OverdueDomainChangeNotice,
+    detect_overdue_domain_change,
+    is_notification_new,
 )
 from tests.simulators.coordination import CoordinationWorld, run_coordination_scenario
 
@@ -46,13 +46,13 @@ WAITING = DomainStatus(
 
 def test_an_installation_is_delayed_after_the_set_time() -> None:
     """The notice names each missing member and its trouble."""
-    assert find_delay(WAITING, BEGUN + DELAY_THRESHOLD_MS - 1, DELAY_THRESHOLD_MS) is None
-    notice = find_delay(WAITING, BEGUN + DELAY_THRESHOLD_MS, DELAY_THRESHOLD_MS)
+    assert detect_overdue_domain_change(WAITING, BEGUN + DELAY_THRESHOLD_MS - 1, DELAY_THRESHOLD_MS) is None
+    notice = detect_overdue_domain_change(WAITING, BEGUN + DELAY_THRESHOLD_MS, DELAY_THRESHOLD_MS)
     assert notice is not None
     assert (notice.event, notice.version, notice.stage, notice.begun) == (DELAYED_EVENT, 4, "accepted", BEGUN)
     assert [(one.name, one.trouble) for one in notice.waiting_for] == [("module-2", "no answer")]
     quiet = msgspec.structs.replace(WAITING, in_flight=None, stage="", begun=None)
-    assert find_delay(quiet, BEGUN + 10 * DELAY_THRESHOLD_MS, DELAY_THRESHOLD_MS) is None
+    assert detect_overdue_domain_change(quiet, BEGUN + 10 * DELAY_THRESHOLD_MS, DELAY_THRESHOLD_MS) is None
 
 
 @pytest.mark.parametrize(
@@ -68,20 +68,22 @@ def test_an_installation_is_delayed_after_the_set_time() -> None:
 )
 def test_the_same_delay_is_reported_once(later: DomainStatus, *, new: bool) -> None:
     """A change of version, stage, members or trouble is reported again."""
-    first, second = (find_delay(one, BEGUN + DELAY_THRESHOLD_MS, DELAY_THRESHOLD_MS) for one in (WAITING, later))
+    first, second = (
+        detect_overdue_domain_change(one, BEGUN + DELAY_THRESHOLD_MS, DELAY_THRESHOLD_MS) for one in (WAITING, later)
+    )
     assert second is not None
-    assert has_notice_changed(second, None)
-    assert has_notice_changed(second, first) is new
+    assert is_notification_new(second, None)
+    assert is_notification_new(second, first) is new
 
 
 class Notified:
     """Records notices and figures."""
 
     def __init__(self) -> None:
-        self.notices: list[InstallationDelayNotice] = []
+        self.notices: list[OverdueDomainChangeNotice] = []
         self.observed: list[list[object]] = []
 
-    def observe(self, status: DomainStatus, delayed: InstallationDelayNotice | None) -> None:
+    def observe(self, status: DomainStatus, delayed: OverdueDomainChangeNotice | None) -> None:
         """Record the status."""
         self.observed.append([status.in_flight, delayed is not None])
 
@@ -90,8 +92,8 @@ async def watched(world: CoordinationWorld) -> Notified:
     """Start a coordinator with a delay monitor."""
     notified = Notified()
     await world.start_coordinator()
-    watch = DelayMonitor(
-        world.handler.status, notified.notices.append, notified, world.domain.clock, DELAY_THRESHOLD_MS
+    watch = OverdueDomainChangeMonitor(
+        world.handler.build_domain_status, notified.notices.append, notified, world.domain.clock, DELAY_THRESHOLD_MS
     )
     world.operator.start(watch.run())
     return notified
@@ -156,5 +158,5 @@ def test_a_member_that_fails_later_is_reported_with_times() -> None:
 
 def retry_of_second(world: CoordinationWorld) -> int | None:
     """Return when the coordinator tries module-2 again."""
-    (second,) = [one for one in world.handler.status().modules if one.name == "module-2"]
+    (second,) = [one for one in world.handler.build_domain_status().modules if one.name == "module-2"]
     return second.retry

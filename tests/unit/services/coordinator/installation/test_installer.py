@@ -24,10 +24,10 @@ from keystead.services.coordinator.installation.installer import (
     CALL_TIMEOUT_SECONDS,
     PING_INTERVAL_SECONDS,
     RESPONSE_TIMEOUT_SECONDS,
-    Installer,
+    DomainTokenInstaller,
 )
 from keystead.services.coordinator.installation.ledger import DomainTokenChain
-from keystead.services.security_module.state.root_slot import FileRootSecretStorage
+from keystead.services.security_module.state.root_slot import RootSecretsInFiles
 from keystead.services.security_module.state.store import open_state_store
 from keystead.transport.modules.module_connection import ModuleConnection
 from tests.simulators.coordination import CoordinationWorld, KillableRepositories, run_coordination_scenario
@@ -100,7 +100,7 @@ def test_another_members_promise_is_refused() -> None:
 
     async def scenario(world: CoordinationWorld) -> None:
         world.modules["module-2"].kill()
-        promise = world.hosts[0].module.membership.promise_to_install(
+        promise = world.hosts[0].module.membership.promise_to_install_domain_token(
             world.request().token, None, world.domain.clock.now()
         )
         assert "not from a member" in await trouble_with(world, InstallPromiseResponse(promise))
@@ -164,7 +164,7 @@ def test_a_module_without_state_gets_all_tokens_from_the_genesis_on() -> None:
         await world.install(world.request())
         world.modules["module-2"].kill()
         host = world.hosts[1]
-        state_store = open_state_store(FileRootSecretStorage(host.disk, host.randomness), host.disk, host.randomness)
+        state_store = open_state_store(RootSecretsInFiles(host.disk, host.randomness), host.disk, host.randomness)
         state_store.record = None
         state_store.create()
         await world.start_module(1)
@@ -189,11 +189,13 @@ def test_unexpected_frames_and_promises_are_refused() -> None:
 
     async def scenario(world: CoordinationWorld) -> None:
         coordinator, node = coordinating(world), world.network.of(world.operator)
-        installer = Installer(coordinator, node, "module-1", world.domain.clock, world.domain.randomness, world.report)
+        installer = DomainTokenInstaller(
+            coordinator, node, "module-1", world.domain.clock, world.domain.randomness, world.report
+        )
         with pytest.raises(FormatError):
             installer.on_response(ModuleConnection(installer), bytearray())
         with pytest.raises(PromiseMissing):
-            await coordinator.record_install_promise(world.hosts[0].module.identity.id, b"promise")
+            await coordinator.record_promise_to_install_token(world.hosts[0].module.identity.id, b"promise")
 
     run_coordination_scenario(scenario)
 
@@ -207,15 +209,15 @@ def test_late_answers_change_nothing() -> None:
         async def late() -> None:
             before = DomainVersionReference(1, bytes(32))
             await coordinator.record_installation(member, before)
-            await coordinator.record_abandon_confirmation(member, b"release")
+            await coordinator.record_consent_to_abandon_token(member, b"release")
             coordinator.record_install_confirmation(member, before, b"statement")
-            coordinator.save_new_member_keys(before, b"", b"sealed")
-            await coordinator.record_new_member_ready(member, before)
+            coordinator.hold_domain_keys_for_new_member(before, b"", b"sealed")
+            await coordinator.mark_new_member_as_ready(member, before)
 
         await late()
-        await coordinator.install(world.request(), ())
+        await coordinator.install_domain_token(world.request(), ())
         await late()
-        entry = coordinator.ledger.in_flight
+        entry = coordinator.ledger.installation_in_progress
         assert entry is not None
         learned = entry.installed, entry.releases, entry.statement, entry.newcomer_keys, entry.served
         assert not any(learned)

@@ -2,7 +2,7 @@
 
 import asyncio
 
-from keystead.services.coordinator.installation.installer import InstallerPool
+from keystead.services.coordinator.installation.installer import DomainTokenInstallerPool
 from tests.simulators.loop import simulate
 
 
@@ -33,11 +33,11 @@ def test_each_configured_address_has_one_running_installer() -> None:
             return made[-1]
 
         async with asyncio.TaskGroup() as tasks:
-            installers = InstallerPool(make, tasks)  # type: ignore[arg-type]
-            installers.set_addresses(["module-1", "module-2", "module-2"])
+            installers = DomainTokenInstallerPool(make, tasks)  # type: ignore[arg-type]
+            installers.set_module_addresses(["module-1", "module-2", "module-2"])
             await asyncio.sleep(1)  # in virtual time: until all that was begun waits
             first, second = made
-            installers.set_addresses(["module-2", "module-3"])
+            installers.set_module_addresses(["module-2", "module-3"])
             await asyncio.sleep(1)  # in virtual time: until all that was begun waits
             attending: list[object] = list(installers)
             assert attending == [second, made[2]]

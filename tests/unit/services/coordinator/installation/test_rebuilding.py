@@ -8,12 +8,12 @@ import pytest
 from keystead.core.domain import domain_token
 from keystead.core.domain.installation import (
     DomainVersionReference,
-    InstallationStage,
     SubmissionDecision,
+    TokenInstallationStage,
     TokenSubmission,
 )
 from keystead.identifiers import OperatorId
-from keystead.services.security_module.state.root_slot import FileRootSecretStorage
+from keystead.services.security_module.state.root_slot import RootSecretsInFiles
 from keystead.services.security_module.state.store import open_state_store
 from tests.simulators.coordination import CoordinationWorld, run_coordination_scenario
 from tests.simulators.memory_domain_tokens import MemoryTokenRepository
@@ -31,7 +31,7 @@ async def begin(world: CoordinationWorld, module: int) -> None:
     """Delete a module's state except its identity key, so that it must install all tokens again."""
     host = world.hosts[module]
     world.modules[host.name].kill()
-    state_store = open_state_store(FileRootSecretStorage(host.disk, host.randomness), host.disk, host.randomness)
+    state_store = open_state_store(RootSecretsInFiles(host.disk, host.randomness), host.disk, host.randomness)
     state_store.record = None
     state_store.create()
     await world.start_module(module)
@@ -58,7 +58,9 @@ def test_a_lost_database_is_restored() -> None:
         world.admitted.clear()
         await world.start_coordinator()
         assert [entry.id in world.admitted for entry in world.state.domain_keys] == [True, True]
-        assert [one.stage for one in await world.tokens.list_accepted()] == [InstallationStage.INSTALLED] * 2
+        assert [one.stage for one in await world.tokens.list_accepted_domain_tokens()] == [
+            TokenInstallationStage.INSTALLED
+        ] * 2
         assert "documents_refused" not in [event for event, _ in world.events]
         await goes_on(world)
 
@@ -73,7 +75,7 @@ def test_an_outdated_database_is_completed() -> None:
         await world.install(world.request())
         early = deepcopy(world.tokens)
         rival = domain_token.hash_token(given_up := world.request().token)
-        await early.save_submission(
+        await early.save_submitted_domain_token(
             TokenSubmission(
                 token=given_up,
                 position=DomainVersionReference(2, rival),
@@ -88,7 +90,7 @@ def test_an_outdated_database_is_completed() -> None:
         world.tokens = early
         world.documents.remove_pending_token()  # as when the last token was given up
         await world.start_coordinator()
-        assert [one.token for one in await early.list_abandoned()] == [given_up]
+        assert [one.token for one in await early.list_abandoned_domain_tokens()] == [given_up]
         await goes_on(world)
 
     run_coordination_scenario(scenario)
@@ -128,7 +130,7 @@ def test_a_published_token_without_promises_is_not_installed() -> None:
         world.documents.publish_installed_token(1, request.token, {})
         await world.start_coordinator()
         assert [event for event, _ in world.events] == ["documents_refused"]
-        assert await world.tokens.list_accepted() == []
+        assert await world.tokens.list_accepted_domain_tokens() == []
 
     run_coordination_scenario(scenario)
 

@@ -12,11 +12,11 @@ from keystead.core.protocols.module_session import messages
 from keystead.core.protocols.module_session.messages import ErrorResponse, Response
 from keystead.errors import OperatorError, SealError
 from keystead.identifiers import DomainId, ModuleId
-from keystead.primitives.labels import Label
+from keystead.primitives.labels import DomainSeparationLabel
 from keystead.primitives.secret import Secret
 from keystead.services.security_module.membership import tokens
 from keystead.services.security_module.membership.tokens import DOMAIN_KEY_BYTES
-from keystead.services.security_module.state.root_slot import FileRootSecretStorage
+from keystead.services.security_module.state.root_slot import RootSecretsInFiles
 from keystead.services.security_module.state.store import open_state_store
 from tests.simulators.modules import ModuleDomain, ModuleHost
 from tests.simulators.simulated_host import PowerCut
@@ -69,7 +69,7 @@ def test_a_new_module_accepts_only_the_pinned_genesis() -> None:
         assert _refusal(stranger.call(messages.SignGenesis(domain.drafted))) == "NotPinned"
         assert _refusal(stranger.call(messages.AdoptGenesis(domain.genesis))) == "NotPinned"
         assert stranger.module.membership.has_no_domain
-        slot = FileRootSecretStorage(stranger.disk, stranger.randomness)
+        slot = RootSecretsInFiles(stranger.disk, stranger.randomness)
         assert open_state_store(slot, stranger.disk, stranger.randomness).record is None
 
 
@@ -77,10 +77,12 @@ def test_a_module_signs_only_a_genesis_that_lists_it_and_that_all_operators_sign
     """Without the module or an operator's signature, the genesis is refused."""
     domain = ModuleDomain().found()
     stranger = ModuleHost("stranger", domain, 9)
-    document = genesis.CODEC.decode(domain.drafted)
+    document = genesis.GENESIS_DOCUMENT_CODEC.decode(domain.drafted)
     stranger.pinned = genesis.compute_domain_id(document.body)
     assert _refusal(stranger.call(messages.SignGenesis(domain.drafted))) == "NotAMember"
-    unsigned = genesis.CODEC.encode(msgspec.structs.replace(document, operators=document.operators[1:]))
+    unsigned = genesis.GENESIS_DOCUMENT_CODEC.encode(
+        msgspec.structs.replace(document, operators=document.operators[1:])
+    )
     assert _refusal(stranger.call(messages.SignGenesis(unsigned))) == "SignatureError"
     assert _refusal(stranger.call(messages.AdoptGenesis(domain.drafted))) == "SignatureError"
 
@@ -171,7 +173,7 @@ def _resigned(
     parts = domain_token.CODEC.decode(token)
     body = domain_token.BODY_CODEC.encode(change(domain_token.BODY_CODEC.decode(parts.body)))
     signing = domain.hosts[0].module.identity.signing
-    signature = signing.sign(Label.DOMAIN_TOKEN, domain_token.build_signed_content(body, parts.mac))
+    signature = signing.sign(DomainSeparationLabel.DOMAIN_TOKEN, domain_token.build_signed_content(body, parts.mac))
     return domain_token.CODEC.encode(DomainToken(body, parts.mac, signature))
 
 
@@ -230,8 +232,10 @@ def _promised_blindly(host: ModuleHost, token: bytes) -> bytes:
     """Return the promise that the module would make if it did not verify the token."""
     current, identity = host.module.membership.installed_domain, host.module.identity
     successor = domain_token.hash_token(token)
-    word = promise.sign_install_promise(current.state.domain, current.hash, successor, identity.id, identity.signing)
-    return promise.CODEC.encode(word)
+    word = promise.sign_promise_to_install_domain_token(
+        current.state.domain, current.hash, successor, identity.id, identity.signing
+    )
+    return promise.PROMISE_TO_INSTALL_CODEC.encode(word)
 
 
 def test_a_corrupted_token_is_refused() -> None:
@@ -387,7 +391,7 @@ def test_a_stored_membership_is_verified_at_the_start() -> None:
     """The module does not start without the promises of its token, for instance."""
     domain = ModuleDomain().with_key()
     host = domain.hosts[0]
-    state_store = open_state_store(FileRootSecretStorage(host.disk, host.randomness), host.disk, host.randomness)
+    state_store = open_state_store(RootSecretsInFiles(host.disk, host.randomness), host.disk, host.randomness)
     position = state_store.record
     assert position is not None
     other = ModuleDomain(seed=5).found()

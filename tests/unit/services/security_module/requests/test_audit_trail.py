@@ -211,7 +211,7 @@ def test_blocks_of_others_are_not_signed(used: Used, part: int) -> None:
     """Anyone who can write to the disk can chain blocks, but cannot make their MACs."""
     reader = TrailReader()
     assert list(used.entries(reader))
-    forger, public = Mac(bytes(32)), used.host.module.identity.signing.public
+    forger, public = Mac(bytes(32)), used.host.module.identity.signing.public_key
     invented = encode_block(blocks.RecordBlock(used.domain.clock.now(), (), (), ()), reader.digest, forger)[0]
     if part == 1:
         used.log.files[1] += invented

@@ -13,12 +13,12 @@ from keystead.core.keys.record import KeyChange, KeyRecord, apply_key_change
 from keystead.core.protocols.module_session.messages import AttachResponse, ErrorResponse
 from keystead.core.protocols.module_session.rewrapping import (
     MAX_RECORDS_PER_REWRAP_REQUEST,
-    RewrappedKey,
+    KeyRewrapResult,
     WrappedKeyRecord,
+    decode_domain_key_usage_response,
     decode_rewrap_response,
-    decode_usage_response,
+    encode_domain_key_usage_request,
     encode_rewrap_request,
-    encode_usage_request,
 )
 from keystead.core.tokens.envelope import read_domain_key_id
 from keystead.errors import FormatError, MayNotRewrap, RecordError, Refusal
@@ -59,7 +59,7 @@ class Rotation:
         """Return the module's response to the coordinator."""
         return self.carrier.exchange(self.carrier.connection.seal(content))
 
-    def rewrap(self, *records: WrappedKeyRecord) -> tuple[RewrappedKey, ...]:
+    def rewrap(self, *records: WrappedKeyRecord) -> tuple[KeyRewrapResult, ...]:
         """Return the outcomes."""
         answer = self.ask(encode_rewrap_request(records))
         assert isinstance(answer, bytes), answer
@@ -94,7 +94,7 @@ def attached(domain: ModuleDomain, name: str) -> OperatorPeer:
     """Return an operator's connection with a session."""
     session = domain.session(name)
     peer = domain.hosts[0].peer()
-    assert isinstance(peer.attach(session, domain.randomness.token(16)), AttachResponse)
+    assert isinstance(peer.attach(session, domain.randomness.generate_bytes(16)), AttachResponse)
     return peer
 
 
@@ -180,7 +180,7 @@ def test_a_rewrapped_key_is_not_written_again(rotation: Rotation) -> None:
     (outcome,) = rotation.rewrap(rotation.resting)
     assert outcome.change is not None
     rotation.apply(outcome.change)
-    assert rotation.rewrap(rotation.resting) == (RewrappedKey(),)
+    assert rotation.rewrap(rotation.resting) == (KeyRewrapResult(),)
 
 
 def test_the_tokens_of_a_key_marked_for_shredding_are_left_behind(rotation: Rotation) -> None:
@@ -195,7 +195,7 @@ def test_the_tokens_of_a_key_marked_for_shredding_are_left_behind(rotation: Rota
     assert rotation.record.tokens == tokens
     assert rotation.key_metadata() == metadata
     assert read_domain_key_id(rotation.record.head) == rotation.new
-    assert rotation.rewrap(rotation.resting) == (RewrappedKey(left_behind=True),)
+    assert rotation.rewrap(rotation.resting) == (KeyRewrapResult(left_behind=True),)
 
 
 def _changed_head(resting: WrappedKeyRecord) -> WrappedKeyRecord:
@@ -218,7 +218,7 @@ def _without_tokens(resting: WrappedKeyRecord) -> WrappedKeyRecord:
 def test_a_bad_record_fails_alone(rotation: Rotation, spoil: Callable[[WrappedKeyRecord], WrappedKeyRecord]) -> None:
     """Whatever a malicious coordinator or repository changes, the record is refused and the others are rewrapped."""
     bad, good = rotation.rewrap(spoil(rotation.resting), rotation.resting)
-    assert bad == RewrappedKey(refusal_number=RecordError.number)
+    assert bad == KeyRewrapResult(refusal_number=RecordError.number)
     assert isinstance(bad.to_exception(), RecordError)
     assert good.change is not None
 
@@ -231,7 +231,7 @@ def test_a_record_under_an_unknown_domain_key_is_refused(rotation: Rotation) -> 
 
 
 @pytest.mark.parametrize("name", ["front-end", "voucher", "officer"])
-@pytest.mark.parametrize("what", [encode_usage_request, lambda: encode_rewrap_request(())])
+@pytest.mark.parametrize("what", [encode_domain_key_usage_request, lambda: encode_rewrap_request(())])
 def test_only_the_coordinator_may_rewrap(rotation: Rotation, name: str, what: Callable[[], bytes]) -> None:
     """Other operators get MayNotRewrap, and the connection closes."""
     peer = attached(rotation.domain, name)
@@ -268,9 +268,9 @@ def test_operations_are_counted_by_domain_key(rotation: Rotation) -> None:
     """Opening one token adds one."""
 
     def counted() -> dict[bytes, int]:
-        answer = rotation.ask(encode_usage_request())
+        answer = rotation.ask(encode_domain_key_usage_request())
         assert isinstance(answer, bytes)
-        return {one.domain_key: one.operations for one in decode_usage_response(answer).usages}
+        return {one.domain_key: one.operations for one in decode_domain_key_usage_response(answer).usages}
 
     rotation.decrypts()  # records the use of an older version, which the next request reads
     rotation.decrypts()
@@ -287,11 +287,11 @@ def test_records_under_a_retired_domain_key_are_refused_and_counted(rotation: Ro
     rotation.carrier = attached(rotation.domain, "carrier")
     (outcome,) = rotation.rewrap(rotation.resting)
     assert outcome.refusal_number == RecordError.number
-    answer = rotation.ask(encode_usage_request())
+    answer = rotation.ask(encode_domain_key_usage_request())
     assert isinstance(answer, bytes)
-    assert {one.domain_key: one.refusals for one in decode_usage_response(answer).usages}[rotation.old] == 1
+    assert {one.domain_key: one.refusals for one in decode_domain_key_usage_response(answer).usages}[rotation.old] == 1
 
 
 def test_a_refusal_has_a_type() -> None:
     """The coordinator can distinguish the reasons."""
-    assert type(RewrappedKey(refusal_number=1_000_000).to_exception()) is Refusal
+    assert type(KeyRewrapResult(refusal_number=1_000_000).to_exception()) is Refusal

@@ -20,14 +20,14 @@ from keystead.core.protocols.root_escrow import (
     build_sealing_info,
 )
 from keystead.errors import FormatError, NoKeeper, NotKept, NotShredded, OperatorError
-from keystead.primitives.hpke import RecipientKey, seal_to
+from keystead.primitives.hpke import RecipientKey, encrypt_to_public_key
 from keystead.primitives.secret import Secret
 from keystead.services.security_module.state.escrow import (
     MAX_MODULES_WITH_STORED_SECRETS,
     EscrowConnection,
     RootSecretEscrow,
 )
-from keystead.services.security_module.state.memory_slot import MemoryRootSecretStorage
+from keystead.services.security_module.state.memory_slot import RootSecretsInMemory
 from keystead.services.security_module.state.module_file import read_generation
 from tests.simulators.memory_root_slots import MemorySlotDomain, MemorySlotHost
 from tests.simulators.modules import FrontEnd, ModuleDomain, ModuleHost
@@ -164,9 +164,9 @@ def test_erasure_is_complete_when_every_escrow_confirmed(domain: MemorySlotDomai
     """Or when its process has ended."""
     slot = domain.at(0).slot
     assert slot.is_erasure_complete
-    slot.set_escrowed_revision("module-2")
+    slot.record_revision_held_by_peer("module-2")
     assert not slot.is_erasure_complete
-    slot.remove_escrow("module-2")
+    slot.remove_peer_module("module-2")
     assert slot.is_erasure_complete
 
 
@@ -193,7 +193,7 @@ def test_a_late_close_does_not_bring_an_escrow_back(domain: MemorySlotDomain) ->
     host = domain.at(0)
     deposit = host.deposits["module-2"]
     deposit.close()
-    host.slot.remove_escrow("module-2")
+    host.slot.remove_peer_module("module-2")
     deposit.on_channel_close()
     assert host.slot.is_erasure_complete
 
@@ -258,7 +258,9 @@ class Heard:
 
 def keep(to: bytes, slot: bytes = SLOT, sealed_for: bytes = SLOT) -> bytes:
     """Return the request to store secrets, sealed to a key."""
-    return REQUEST_CODEC.encode(StoreSecretsRequest(slot, seal_to(to, build_sealing_info(sealed_for), bytes(40))))
+    return REQUEST_CODEC.encode(
+        StoreSecretsRequest(slot, encrypt_to_public_key(to, build_sealing_info(sealed_for), bytes(40)))
+    )
 
 
 def test_an_escrow_uses_each_key_once() -> None:
@@ -296,9 +298,9 @@ def test_fetched_secrets_are_sealed_to_the_request_s_key() -> None:
     keeper, heard, key = RootSecretEscrow(DICE), Heard(), RecipientKey.generate(DICE)
     connection = EscrowConnection(keeper)
     connection.on_channel_open(heard)
-    connection.on_channel_message(REQUEST_CODEC.encode(FetchSecretsRequest(SLOT, key.public)))
+    connection.on_channel_message(REQUEST_CODEC.encode(FetchSecretsRequest(SLOT, key.public_key)))
     keeper.store(SLOT, Secret.random(40, DICE))
-    connection.on_channel_message(REQUEST_CODEC.encode(FetchSecretsRequest(SLOT, key.public)))
+    connection.on_channel_message(REQUEST_CODEC.encode(FetchSecretsRequest(SLOT, key.public_key)))
     nothing, something = heard.answers[1:]
     assert nothing == FetchSecretsResponse(b"")
     assert isinstance(something, FetchSecretsResponse)
@@ -309,16 +311,16 @@ def test_fetched_secrets_are_sealed_to_the_request_s_key() -> None:
 
 def test_a_slot_restores_only_the_secret_of_its_file() -> None:
     """The next secret is generated again at each start."""
-    before = MemoryRootSecretStorage(SLOT, 0, lambda _: True, DICE)
-    before.set_escrowed_revision("keeper", before.revision)
-    present = before.create_next_secret(0)
-    slot = MemoryRootSecretStorage(SLOT, 1, present.equals, DICE)
+    before = RootSecretsInMemory(SLOT, 0, lambda _: True, DICE)
+    before.record_revision_held_by_peer("keeper", before.revision)
+    present = before.create_new_root_secret(0)
+    slot = RootSecretsInMemory(SLOT, 1, present.equals, DICE)
     for _ in range(2):  # from one keeper, and from another, which changes nothing any more
         with before.serialize() as content:
             slot.restore(content)
         assert slot.revision == 1
     assert slot.is_ready  # though nobody has the next one yet
     assert slot.load_secrets()[1].equals(present)
-    slot.set_escrowed_revision("keeper", slot.revision)
-    before.set_escrowed_revision("keeper", before.revision)
-    assert not slot.create_next_secret(1).equals(before.create_next_secret(1))
+    slot.record_revision_held_by_peer("keeper", slot.revision)
+    before.record_revision_held_by_peer("keeper", before.revision)
+    assert not slot.create_new_root_secret(1).equals(before.create_new_root_secret(1))

@@ -5,7 +5,7 @@ import pytest
 from keystead.errors import ForbiddenError, OperatorError
 from keystead.primitives.secret import Secret
 from keystead.services.security_module.state.module_file import ModuleFile
-from keystead.services.security_module.state.root_slot import PassphraseRootSecretStorage
+from keystead.services.security_module.state.root_slot import RootSecretsUnderPassphrase
 from tests.simulators.simulated_host import MemoryDisk, SeededRandomness
 
 pytestmark = pytest.mark.slow
@@ -14,9 +14,9 @@ CONTENT = b"who the module is"
 RIGHT = "the right one"
 
 
-def slot_of(disk: MemoryDisk, passphrase: str) -> PassphraseRootSecretStorage:
+def slot_of(disk: MemoryDisk, passphrase: str) -> RootSecretsUnderPassphrase:
     """Return the slot for a passphrase."""
-    return PassphraseRootSecretStorage(
+    return RootSecretsUnderPassphrase(
         disk, SeededRandomness(1, "slot"), Secret.from_buffer(bytearray(passphrase.encode()))
     )
 

@@ -4,10 +4,10 @@ from pathlib import Path
 
 import pytest
 
-from keystead.core.failpoints import DurableStep, Failpoint, FailpointPosition, set_failpoint_hook
+from keystead.core.failpoints import DurableWriteKind, Failpoint, FailpointPosition, set_failpoint_hook
 from keystead.host.system import HostDisk
 from keystead.services.security_module.state.module_file import ModuleFile
-from keystead.services.security_module.state.root_slot import FileRootSecretStorage
+from keystead.services.security_module.state.root_slot import RootSecretsInFiles
 from tests.simulators.simulated_host import SeededRandomness
 
 CONTENT = b"who the module is"
@@ -17,7 +17,7 @@ class Died(BaseException):
     """The process was killed."""
 
 
-def die_at(side: FailpointPosition, step: DurableStep) -> None:
+def die_at(side: FailpointPosition, step: DurableWriteKind) -> None:
     """Crash at this point from now on."""
 
     def reached(point: Failpoint) -> None:
@@ -29,13 +29,13 @@ def die_at(side: FailpointPosition, step: DurableStep) -> None:
 
 @pytest.mark.parametrize("renewals", [1, 2])
 @pytest.mark.parametrize("side", FailpointPosition)
-@pytest.mark.parametrize("step", [DurableStep.SLOT_DESTRUCTION, DurableStep.FILE_REMOVAL])
+@pytest.mark.parametrize("step", [DurableWriteKind.SLOT_DESTRUCTION, DurableWriteKind.FILE_REMOVAL])
 def test_a_crash_during_a_destruction_leaves_one_generation(
-    tmp_path: Path, step: DurableStep, side: FailpointPosition, renewals: int
+    tmp_path: Path, step: DurableWriteKind, side: FailpointPosition, renewals: int
 ) -> None:
     """Also between overwriting and removing the old file."""
     disk, randomness = HostDisk(tmp_path), SeededRandomness(1, "module")
-    file = ModuleFile(FileRootSecretStorage(disk, randomness), disk, randomness)
+    file = ModuleFile(RootSecretsInFiles(disk, randomness), disk, randomness)
     for _ in range(renewals):
         file.save(CONTENT)
         file.save_under_new_root_secret(CONTENT)
@@ -46,7 +46,7 @@ def test_a_crash_during_a_destruction_leaves_one_generation(
     finally:
         set_failpoint_hook(None)
     for _ in range(2):
-        opened = ModuleFile(FileRootSecretStorage(disk, randomness), disk, randomness).read()
+        opened = ModuleFile(RootSecretsInFiles(disk, randomness), disk, randomness).read()
         assert opened is not None
         assert bytes(opened.view) == CONTENT
         assert len(list(tmp_path.glob("root-slot-*"))) == 1

@@ -4,7 +4,7 @@ import pytest
 
 from keystead.errors import OperatorError
 from keystead.services.security_module.state.module_file import ModuleFile
-from keystead.services.security_module.state.root_slot import FileRootSecretStorage
+from keystead.services.security_module.state.root_slot import RootSecretsInFiles
 from keystead.services.security_module.state.store import open_state_store
 from tests.simulators.simulated_host import MemoryDisk, SeededRandomness
 
@@ -15,7 +15,7 @@ def _disk() -> MemoryDisk:
 
 def _wake(disk: MemoryDisk, name: str = "module") -> str:
     randomness = SeededRandomness(1, name)
-    return open_state_store(FileRootSecretStorage(disk, randomness), disk, randomness).identity.fingerprint
+    return open_state_store(RootSecretsInFiles(disk, randomness), disk, randomness).identity.fingerprint
 
 
 def test_the_identity_survives_a_restart() -> None:
@@ -31,7 +31,7 @@ def test_no_key_is_on_disk_in_clear() -> None:
     """Neither seed is in any file."""
     disk = _disk()
     randomness = SeededRandomness(1, "module")
-    identity = open_state_store(FileRootSecretStorage(disk, randomness), disk, randomness).identity
+    identity = open_state_store(RootSecretsInFiles(disk, randomness), disk, randomness).identity
     resting = b"".join(disk.snapshot().values())
     for secret in (identity.signing.get_secret(), identity.sealing.get_secret()):
         for start in range(0, len(secret), 32):
@@ -41,7 +41,7 @@ def test_no_key_is_on_disk_in_clear() -> None:
 def test_an_interrupted_first_start_is_repeated() -> None:
     """A root slot without an identity gets a new one."""
     disk = _disk()
-    FileRootSecretStorage(disk, SeededRandomness(2, "slot")).create_next_secret(0)
+    RootSecretsInFiles(disk, SeededRandomness(2, "slot")).create_new_root_secret(0)
     assert _wake(disk) == _wake(disk)
 
 
@@ -105,8 +105,8 @@ def test_a_file_of_another_version_stops_the_module() -> None:
     """The message names the reason."""
     disk = _disk()
     randomness = SeededRandomness(1, "module")
-    open_state_store(FileRootSecretStorage(disk, randomness), disk, randomness)
-    file = ModuleFile(FileRootSecretStorage(disk, randomness), disk, randomness)
+    open_state_store(RootSecretsInFiles(disk, randomness), disk, randomness)
+    file = ModuleFile(RootSecretsInFiles(disk, randomness), disk, randomness)
     content = file.read()
     assert content is not None
     file.save(bytes(content.view) + b"no position")

@@ -16,9 +16,9 @@ _VERSION_LINE_PATTERN: Final = re.compile(r"^version (30GB|8000GB) (\d{1,4})\.(\
 _OPTION_LINE_PATTERN: Final = re.compile(r"^\s+(-[\w.]+)", re.MULTILINE)
 _VERSION_DEPENDENT_OPTIONS: Final = ("-s3.port.lance", "-s3.autoCreateBucket")
 """Options that we pass, and that the oldest accepted version does not know."""
-_LARGE_DISK_OFFSET_BYTES: Final = 5
-_DEFAULT_OFFSET_BYTES: Final = 4
-_RUN_TIMEOUT_SECONDS: Final = 60.0
+_LARGE_INDEX_OFFSET_SIZE_BYTES: Final = 5
+_DEFAULT_INDEX_OFFSET_SIZE_BYTES: Final = 4
+_SUBPROCESS_TIMEOUT_SECONDS: Final = 60.0
 
 
 class SeaweedFsBuild(msgspec.Struct, frozen=True):
@@ -26,7 +26,7 @@ class SeaweedFsBuild(msgspec.Struct, frozen=True):
 
     path: str
     version: tuple[int, int] = TESTED_VERSION
-    offset_bytes: int = _LARGE_DISK_OFFSET_BYTES
+    offset_bytes: int = _LARGE_INDEX_OFFSET_SIZE_BYTES
     """Size of an offset in the index of a volume. It is chosen when the program is compiled."""
     unknown_options: tuple[str, ...] = ()
 
@@ -65,13 +65,13 @@ def inspect_build(path: Path) -> SeaweedFsBuild:
         if version >= TESTED_VERSION
         else _OPTION_LINE_PATTERN.findall(_run_weed(path, "server", "-h"))
     )
-    offset_bytes = _LARGE_DISK_OFFSET_BYTES if found[1] == "8000GB" else _DEFAULT_OFFSET_BYTES
+    offset_bytes = _LARGE_INDEX_OFFSET_SIZE_BYTES if found[1] == "8000GB" else _DEFAULT_INDEX_OFFSET_SIZE_BYTES
     return SeaweedFsBuild(
         str(path), version, offset_bytes, tuple([name for name in _VERSION_DEPENDENT_OPTIONS if name not in known])
     )
 
 
-def check_volumes(build: SeaweedFsBuild, directory: Path) -> None:
+def require_compatible_volumes(build: SeaweedFsBuild, directory: Path) -> None:
     """Raise ForbiddenError if this SeaweedFS build cannot read the index format of the volumes in ``directory``."""
     for file in directory.glob("*.vif"):
         try:
@@ -81,7 +81,7 @@ def check_volumes(build: SeaweedFsBuild, directory: Path) -> None:
         if offset_bytes not in (0, build.offset_bytes):
             needed = (
                 'the program of the storage extra, or another large_disk build: "weed version" shows 8000GB'
-                if offset_bytes == _LARGE_DISK_OFFSET_BYTES
+                if offset_bytes == _LARGE_INDEX_OFFSET_SIZE_BYTES
                 else 'a build without large_disk: "weed version" shows 30GB'
             )
             raise ForbiddenError(
@@ -99,7 +99,7 @@ def _run_weed(path: Path, *arguments: str) -> str:
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
             env={},
-            timeout=_RUN_TIMEOUT_SECONDS,
+            timeout=_SUBPROCESS_TIMEOUT_SECONDS,
             check=False,
         )
     except OSError as error:
