@@ -53,10 +53,10 @@ class StrictCodec(Generic[T]):
         try:
             value = self._decoder.decode(encoded)
         except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
-            raise FormatError(f"the data is not {self._name}") from None
+            raise FormatError(f"not {self._name}") from None
         # Stops malleability: an attacker cannot append hidden fields, or give one value several digests.
         if self._write(value) != bytes(encoded):  # comparing a memoryview is 30 times slower
-            raise FormatError(f"the data is not the canonical encoding of {self._name}")
+            raise FormatError(f"not the canonical form of {self._name}")
         return value
 
 
@@ -134,7 +134,7 @@ def load_cbor(encoded: bytes, description: str, *, any_keys: bool = False) -> An
             strict_hashable_types=not any_keys,
         )
     except (cbor2.CBORError, ValueError, TypeError, RecursionError, OverflowError):
-        raise FormatError(f"the data is not {description}") from None
+        raise FormatError(f"not {description}") from None
     # Trailing bytes could smuggle data that another parser would interpret.
     if source.tell() != len(encoded):
         raise FormatError(f"unexpected bytes after {description}")
@@ -163,16 +163,16 @@ class DocumentCodec(Generic[Document]):
         """Decode a document; raises FormatError unless the bytes are its canonical encoding."""
         # Bounds the memory and time that unauthenticated input can consume.
         if len(encoded) > MAX_DOCUMENT_BYTES:
-            raise FormatError(f"the data is too long to be a {self._purpose}")
+            raise FormatError(f"too long to be a {self._purpose}")
         loaded = load_cbor(encoded, f"a {self._purpose}")
         try:
             _, _, *fields = loaded
             value = msgspec.convert(fields, type=self._kind, builtin_types=(bytes,))
             same = self.encode(value) == encoded
         except (cbor2.CBORError, msgspec.ValidationError, ValueError, TypeError, RecursionError, OverflowError):
-            raise FormatError(f"the data is not a {self._purpose}") from None
+            raise FormatError(f"not a {self._purpose}") from None
         # Re-encoding also checks purpose and version, so a document signed for one purpose cannot be replayed as
         # another. It also stops an attacker from giving one document two hashes.
         if not same:
-            raise FormatError(f"the data is not a canonically encoded {self._purpose} of version {self._version}")
+            raise FormatError(f"not a {self._purpose} of version {self._version} in its one encoding")
         return value

@@ -31,7 +31,7 @@ def decode_text(content: bytes) -> str:
     except UnicodeDecodeError as error:
         before = octets[: error.start].decode(encoding)
         raise FormatError(
-            f"{describe_position(before, len(before))} is not valid {encoding[:6].upper()}: save the file as UTF-8"
+            f"{describe_position(before, len(before))} is not valid {encoding[:6].upper()}: save it as UTF-8"
         ) from None
 
 

@@ -160,7 +160,7 @@ async def _save_submitted_token(submission: TokenSubmission, transaction: Transa
     try:
         await transaction.execute(UPSERT_SUBMITTED_TOKEN_SQL, values)
     except ConstraintViolation:
-        raise ConflictError(f"a different domain token was already accepted as version {position.version}") from None
+        raise ConflictError("another token was accepted after the same predecessor") from None
 
 
 async def _set_installation_stage(transaction: Transaction, token: bytes, stage: TokenInstallationStage) -> None:

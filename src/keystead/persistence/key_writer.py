@@ -167,7 +167,7 @@ async def require_domain_key_allows_writes(domain_key: DomainKeyId, transaction:
     """
     rows = await transaction.fetch_locked(CHECK_WRITES_UNDER_DOMAIN_KEY_SQL, (domain_key,))
     if not rows or rows[0][0] != 1:
-        raise FencedError("key records that are encrypted under this domain key can no longer be written")
+        raise FencedError("the domain key takes no new records")
 
 
 async def _put_key(key: KeyChange, max_keys: int, recording: list[Statement], transaction: Transaction) -> None:

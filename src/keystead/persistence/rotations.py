@@ -152,7 +152,7 @@ async def _insert_rotation(rotation: Rotation, transaction: Transaction) -> None
     try:
         await transaction.execute(INSERT_ROTATION, values)
     except ConstraintViolation:
-        raise ConflictError("another domain key rotation has already started") from None
+        raise ConflictError("another rotation was begun") from None
     for index, domain_key in enumerate(rotation.old):
         await transaction.execute(INSERT_OLD_DOMAIN_KEY, (rotation.number, index, domain_key))
 
@@ -170,7 +170,7 @@ async def _update_rotation(rotation: Rotation, transaction: Transaction) -> Rota
         rotation.revision,
     )
     if not await transaction.execute(UPDATE_ROTATION, values):
-        raise ConflictError("the domain key rotation has changed since it was read")
+        raise ConflictError("the rotation is not as it was read")
     return replace(rotation, revision=rotation.revision + 1)
 
 

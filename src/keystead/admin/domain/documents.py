@@ -68,7 +68,7 @@ def _verify_documents(directory: Path, pin: DomainId) -> DomainDirectory:
     if not (directory / GENESIS_FILE).is_file():
         raise NotFoundError(
             f"{directory} is not a domain directory: the file {GENESIS_FILE} is missing",
-            f"copy the domain directory from a Keystead host to {directory}",
+            "copy the domain directory of the installation there",
         )
     disk = HostDisk(directory, public=True)
     try:

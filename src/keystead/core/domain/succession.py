@@ -72,7 +72,7 @@ def verify_request(
     if request.domain != predecessor.domain:
         raise errors.WrongDomain("the request is for another domain")
     if request.predecessor != predecessor_hash:
-        raise errors.WrongPredecessor("the request was not written for the current version of the domain")
+        raise errors.WrongPredecessor("the request is for another state of the domain")
     # Stops the coordinator (T5) from holding back an approved request and using it much later.
     if now is not None and now > request.expires:
         raise errors.RequestExpired("the request has expired")

@@ -129,7 +129,7 @@ def check_headers(operation: str, headers: Mapping[str, str]) -> None:
         if headers.get(name, "COPY").upper() not in ("COPY", "REPLACE"):
             raise ServiceError("InvalidArgument", f"{name} must be COPY or REPLACE, not {headers[name]}.")
     if headers.get(ENCRYPTION_HEADER) == _ENCRYPTION_ALGORITHMS[1] and KMS_KEY_HEADER in headers:
-        raise ServiceError("InvalidArgument", f"To specify a KMS key, set {ENCRYPTION_HEADER} to aws:kms, not AES256.")
+        raise ServiceError("InvalidArgument", "Server Side Encryption with AWS KMS managed key requires aws:kms.")
 
 
 def check_encryption_algorithm(name: str) -> None:

@@ -102,7 +102,7 @@ def build_replicated_version(
     if found is None:
         return _build_version_without_material(version, vault.newest_domain_key), None
     if found.id != version.material_id:
-        raise RecordError("a replication message contains key material that does not match its key material ID")
+        raise RecordError("the material of the replication message does not match its id")
     new = vault.seal_material(metadata, version.number, found)
     return build_key_version(new, version.created, version.kind), new.change
 

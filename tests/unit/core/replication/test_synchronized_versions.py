@@ -108,7 +108,7 @@ def test_no_message_replaces_an_existing_version(service: SimulatedService, key:
 def test_material_that_does_not_match_its_id_is_refused(service: SimulatedService, key: VerifiedKeyRecord) -> None:
     """Otherwise regions would use different material for the same version."""
     material = {2: PlaintextMaterial(Secret.zeros(32), b"another".ljust(32), b"")}
-    with pytest.raises(RecordError, match="does not match its key material ID"):
+    with pytest.raises(RecordError, match="does not match its id"):
         synchronize_versions(
             service.vault, key, told(key, key.metadata.newest_version.material_id, bytes(32)), material
         )

@@ -615,11 +615,11 @@ def decode_reply(message: Buffer) -> NumberedResponse:
 def get_message_kind(message: Buffer) -> int:
     """Return CONTROL_MESSAGE_TYPE or FRAME_MESSAGE_TYPE; raises FormatError if the first byte is neither."""
     if len(message) == 0 or message[0] not in {CONTROL_MESSAGE_TYPE, FRAME_MESSAGE_TYPE}:
-        raise FormatError("the message is empty, or its first byte is not a known message type")
+        raise FormatError("not a message of the module session protocol")
     return message[0]
 
 
 def _strip_prefix(message: Buffer) -> Buffer:
     if bytes(message[: len(_CONTROL_MESSAGE_PREFIX)]) != _CONTROL_MESSAGE_PREFIX:
-        raise FormatError("the message is not a control message, or has an unsupported protocol version")
+        raise FormatError("not a control message of this version")
     return memoryview(message)[len(_CONTROL_MESSAGE_PREFIX) :]

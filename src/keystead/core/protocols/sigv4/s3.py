@@ -276,7 +276,7 @@ def _parse_timestamp(timestamp: str) -> int:
         return int(datetime.strptime(timestamp, _TIMESTAMP_FORMAT).replace(tzinfo=UTC).timestamp()) * 1000
     except ValueError:
         raise ServiceError(
-            "AccessDenied", "AWS authentication requires a valid Date or x-amz-date header (YYYYMMDDTHHMMSSZ)."
+            "AccessDenied", "AWS authentication requires a valid Date or x-amz-date header in basic format."
         ) from None
 
 

@@ -141,10 +141,7 @@ class Rotator:
         async with self._lock:
             last = self.rotation = await self._rotations.get_latest()
             if number != _get_next_rotation_number(last):
-                raise RotationDenied(
-                    f"cannot start rotation number {number}, because the next number is "
-                    f"{_get_next_rotation_number(last)}: check keystead rotation status"
-                )
+                raise RotationDenied(f"rotation {number} is not the next one: read the status again")
             state, _ = self._coordinator.ledger.installed
             if not state.domain_keys:
                 raise RotationDenied("the domain has no domain key yet: run keystead domain request add-domain-key")

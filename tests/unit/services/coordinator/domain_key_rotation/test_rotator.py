@@ -284,7 +284,7 @@ def test_each_order_is_executed_once_and_for_its_rotation() -> None:
             await rotation.handler.execute_rotation_command(pause)
         aborted = await rotation.order(RotationAction.ABORT)
         assert (aborted.stage, aborted.obstacles) == ("aborted", ())
-        with pytest.raises(RotationDenied, match="because the next number is"):
+        with pytest.raises(RotationDenied, match="is not the next one"):
             await rotation.handler.execute_rotation_command(begin)
         with pytest.raises(RotationDenied, match="no domain key rotation is in progress"):
             await rotation.order(RotationAction.PAUSE)
